@@ -41,7 +41,10 @@ CONVERTED_BYTES_MAX = 64 * 1024
 # Minimum size for sending records from the segment file with `sendfile`. For less, copying them through memory is
 # cheaper.
 STORED_BYTES_MIN = 512 * 1024
-assert STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder passes only long records to the connection unchanged"
+# The same for the further partitions of a response that already has this many bytes. It would use too much memory.
+LONG_RESPONSE_BYTES = 1024 * 1024
+LONG_RESPONSE_STORED_BYTES_MIN = 64 * 1024
+assert LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder passes on only long records unchanged"
 # From this version on, a batch above the size limit is returned anyway, so that the consumer can make progress
 # (KIP-74).
 AT_LEAST_ONE_BATCH_MIN_VERSION = 3
@@ -134,10 +137,7 @@ class Collector:
                     max_bytes=min(remaining, request.partition_max_bytes),
                     isolation=self.limits.isolation,
                     at_least_one_batch=at_least_one_batch,
-                    # Conversion to an old format needs the records in memory. Other responses contain them unchanged.
-                    stored_bytes_min=STORED_BYTES_MIN
-                    if self.limits.version >= RECORD_BATCH_MIN_VERSION
-                    else NEVER_STORED,
+                    stored_bytes_min=self._stored_bytes_min(remaining),
                 )
             except KafkaError as error:
                 if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE or not self._is_remote(target, partition, data):
@@ -166,6 +166,12 @@ class Collector:
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             data.records = b""
         return data
+
+    def _stored_bytes_min(self, remaining: int) -> int:
+        if self.limits.version < RECORD_BATCH_MIN_VERSION:
+            return NEVER_STORED  # the conversion needs the records in memory
+        is_long = self.limits.max_bytes - remaining >= LONG_RESPONSE_BYTES
+        return LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
 
     def _is_remote(self, target: FetchTarget, partition: Partition, data: PartitionData) -> bool:
         """Whether the records are only in object storage. If so, add them to `remote_reads`."""

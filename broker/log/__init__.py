@@ -36,9 +36,10 @@ from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates
-from millstream.broker.log.reading import NEVER_STORED, ReadResult, StoredSlice, TimestampOffset, whole_batches
+from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
 from millstream.broker.log.segment import verified_batches
 from millstream.broker.log.segment_source import OpenSegment, SegmentSource, closed_segments
+from millstream.broker.log.stored_slices import NEVER_STORED, StoredSlice
 from millstream.broker.log.synced_entries import SegmentSync
 from millstream.broker.log.truncation import EarlierRecords, FullTruncation, Truncation
 from millstream.broker.log.validation import AppendOrigin, InvalidRecords, Validated, limits_of, validate

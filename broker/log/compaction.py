@@ -280,6 +280,7 @@ class Compaction:
     def _swap(self, group: _Group) -> None:
         log, disk = self.log, self.log.disk
         first = group.segments[0]
+        log.segments.release_files(group.segments)
         for segment in group.segments:
             for path in segment.paths:
                 disk.forget(path)

@@ -14,6 +14,7 @@ from typing import overload
 from millstream.broker.log.disk import LogDisk
 from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.segment import Segment
+from millstream.broker.log.stored_slices import StoredSlices
 
 # Remembered end positions of a log: as many consumers can read different parts without a lookup.
 POSITIONS_KEPT = 32
@@ -22,14 +23,11 @@ USED_POSITIONS_KEPT = 4
 
 
 class ReadPositions:
-    """Maps offsets to (segment, position): the ends of reads, and some starts of recent reads.
+    """Maps offsets to (segment, position): the ends of reads, and some starts of recent reads."""
 
-    `changes` counts truncations, compactions and deletions. Each of them may invalidate known positions."""
-
-    __slots__ = ("_ends", "_used", "changes")
+    __slots__ = ("_ends", "_used")
 
     def __init__(self) -> None:
-        self.changes = 0
         self._ends: dict[int, tuple[Segment, int]] = {}
         self._used: dict[int, tuple[Segment, int]] = {}
 
@@ -46,7 +44,7 @@ class ReadPositions:
         _keep(self._ends, offset, (segment, position), POSITIONS_KEPT)
 
     def clear(self) -> None:
-        self.changes += 1
+        """A truncation, compaction or deletion may have invalidated the positions."""
         self._ends.clear()
         self._used.clear()
 
@@ -87,12 +85,14 @@ class LogSegments(Sequence[Segment]):
         "directory",
         "disk",
         "read_positions",
+        "stored_slices",
     )
 
     def __init__(self, disk: LogDisk, directory: str, segments: Iterable[Segment]) -> None:
         self.disk = disk
         self.directory = directory
         self.read_positions = ReadPositions()
+        self.stored_slices = StoredSlices(disk)
         # In order, because segments are added at the end. A plain list, because the threads of checkpoints read it.
         self._segments = list(segments)
         self._changed_segments: dict[int, Segment] = {}
@@ -190,6 +190,10 @@ class LogSegments(Sequence[Segment]):
 
     # --- removing --------------------------------------------------------------------------------------------------
 
+    def release_files(self, segments: Iterable[Segment]) -> None:
+        """Call this before their files are truncated, removed or replaced: responses may still need their records."""
+        self.stored_slices.keep_in_memory({segment.log_path for segment in segments})
+
     def truncation_point(self, offset: int) -> TruncationPoint:
         """`offset` must not be below the first segment."""
         index = self.index_of(offset)
@@ -203,6 +207,7 @@ class LogSegments(Sequence[Segment]):
         """Drop all batches from `point` on. Returns the file that must be synced before the next append.
 
         Without this sync, a crash could restore the old batches after the new ones."""
+        self.release_files(self._segments[point.segment_index :])
         segment = self._segments[point.segment_index]
         self._drop(self._segments[point.segment_index + 1 :])
         self._changed_segments[segment.base_offset] = segment
@@ -213,6 +218,7 @@ class LogSegments(Sequence[Segment]):
 
     def restart_at(self, offset: int) -> None:
         """Replace all segments by an empty one at `offset`. Durable on return."""
+        self.release_files(self._segments)
         segment = Segment(self.disk, self.directory, offset, 0)
         old = [kept for kept in self._segments if kept.base_offset != offset]
         for path in segment.paths:
@@ -241,6 +247,7 @@ class LogSegments(Sequence[Segment]):
 
     def delete_oldest(self, count: int) -> None:
         """Remove the first segments from the log. Their files stay until the next checkpoint is durable."""
+        self.release_files(self._segments[:count])
         for segment in self._segments[:count]:
             for path in segment.paths:
                 if self.disk.exists(path):

@@ -43,10 +43,11 @@ from millstream.broker.log.partition_directory import UNKNOWN_CREATION, CopySour
 from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import LargeSnapshot, ProducerSnapshots
 from millstream.broker.log.producer_state import ProducerStates
-from millstream.broker.log.reading import NEVER_STORED, ReadResult, TimestampOffset
+from millstream.broker.log.reading import ReadResult, TimestampOffset
 from millstream.broker.log.recovery_point import OffsetFiles, RecoveryPoint
 from millstream.broker.log.retention import expired_segments, must_be_copied
 from millstream.broker.log.segment import Segment
+from millstream.broker.log.stored_slices import NEVER_STORED
 from millstream.broker.log.synced_entries import SegmentSync
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import CorruptionError, StorageError, SyncFailed

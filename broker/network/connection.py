@@ -8,7 +8,7 @@ Limits: a request larger than `frame_bytes_max` closes the connection before it 
 reading from its socket while
 - `REQUESTS_IN_FLIGHT_MAX` requests are unanswered,
 - too many received requests wait for earlier ones (`FRAMES_WAITING_MAX`),
-- the client does not read its responses (`UNREAD_BYTES_MAX`),
+- the client does not read its responses (`UNREAD_BYTES_MAX`), or a long response is being sent (sending.py),
 - the client exceeded a quota (`mute`), or
 - all connections together hold too many bytes of requests (flow_control.py).
 """
@@ -86,7 +86,8 @@ class Connection(asyncio.Protocol):
         self.quotas = dispatcher.quotas
         # The encoded client id of the session. The fast path compares it with that of each request.
         self.encoded_client_id = _NULL_CLIENT_ID
-        # Whether data arrived since the last check for idle connections, and when a check last found that it did.
+        # Whether data arrived or a long response went on since the last check for idle connections, and when a check
+        # last found that.
         self.is_active = True
         self._last_active_ms = 0
         self._transport: asyncio.Transport | None = None
@@ -111,7 +112,7 @@ class Connection(asyncio.Protocol):
         self._unmuting: asyncio.TimerHandle | None = None
         self._flush_scheduled = False
         self._is_encrypted = False
-        # With TLS: the rest of the responses that are being sent. Meanwhile, no request starts (`_client_reads`).
+        # The rest of the responses that are being sent. Meanwhile, no request starts (`_client_reads`).
         self._unsent: Sequence[Piece] = ()
         self._draining = False
         self._reads_no_more = False
@@ -224,6 +225,7 @@ class Connection(asyncio.Protocol):
     def resume_writing(self) -> None:
         self._client_reads = True
         if self._unsent:
+            self.is_active = True
             self._send_part(self._unsent)
         if self._client_reads:
             self._start_waiting()
@@ -416,14 +418,8 @@ class Connection(asyncio.Protocol):
             return
         if self._unsent:
             self._unsent = [*self._unsent, *pieces]
-        elif self._is_encrypted:
-            self._send_part(pieces)
         else:
-            try:
-                send(self._transport, pieces)
-            except StorageError as error:
-                self._close_unreadable(error)
-                return
+            self._send_part(pieces)
         if self._waiting:
             self._start_waiting()
         if self._reading_paused:
@@ -432,14 +428,19 @@ class Connection(asyncio.Protocol):
             self.close()
 
     def _send_part(self, pieces: Sequence[Piece]) -> None:
-        """Encrypt and send the first part. `resume_writing` sends the next one, after other clients were served."""
-        if self._transport is None:
+        """Send the first part. `resume_writing` sends the next one, after other clients were served."""
+        transport = self._transport
+        if transport is None:
             return
+        is_continued = bool(self._unsent)
         try:
-            self._unsent = send_encrypted(self._transport, pieces)
+            self._unsent = send_encrypted(transport, pieces) if self._is_encrypted else send(transport, pieces)
         except StorageError as error:
             self._close_unreadable(error)
             return
+        if bool(self._unsent) != is_continued and not self._is_encrypted:
+            # `sendfile` can continue only when the transport has sent everything.
+            transport.set_write_buffer_limits(high=0 if self._unsent else UNREAD_BYTES_MAX)
         # Otherwise the transport has paused this connection, and will resume it.
         if self._unsent and self._client_reads:
             self._client_reads = False

@@ -1,10 +1,10 @@
 """Sends responses. Long records go directly from the segment file to the socket (`sendfile`).
 
-`sendfile` copies from the page cache to the socket without passing through this process. It is only possible if the
-transport has no unsent data and does not encrypt. In all other cases, the records are read into memory and passed to
-the transport. The same happens to the part that the socket does not accept at once.
+A long response is sent in parts, so that other clients are served in between, and little of it is in memory.
 
-With TLS, a long response is read, encrypted and sent in parts, so that other clients are served in between.
+`sendfile` copies from the page cache to the socket without passing through this process. It is only possible if the
+transport has no unsent data and does not encrypt. Only the transport can wait until a full socket accepts more. So it
+gets a few bytes from memory, and `sendfile` continues when it has sent them. With TLS, all parts are read into memory.
 
 Errors of `sendfile` are ignored here. A problem with the file appears again when the rest is read, and a problem with
 the socket is reported by the transport.
@@ -31,7 +31,7 @@ class StoredPiece(Protocol):
     def __len__(self) -> int: ...
 
     def descriptor(self) -> int | None:
-        """The file descriptor, valid until the next call of any log method. None if the file has none (simulation)."""
+        """The file descriptor, valid until the next call of any log method. None if `read` must be used."""
         ...
 
     def read(self, size_bytes_max: int = ..., /) -> bytes: ...
@@ -45,6 +45,10 @@ Piece = bytes | bytearray | memoryview | StoredPiece
 
 # Bytes that are encrypted before other clients are served. This takes about half a millisecond.
 ENCRYPTED_BYTES_MAX = 512 * 1024
+# The same for `sendfile`.
+DIRECT_BYTES_MAX = 2 * 1024 * 1024
+# Bytes that the transport gets while `sendfile` is not possible.
+BUFFERED_BYTES_MAX = 64 * 1024
 
 _IN_MEMORY = (bytes, bytearray, memoryview)
 # Linux only: delays sending until more data fills the packet.
@@ -66,45 +70,34 @@ def take_responses(in_flight: deque[PendingResponse]) -> tuple[list[Piece], int]
     return pieces, answered_bytes
 
 
-def send(transport: asyncio.Transport, pieces: Sequence[Piece]) -> None:
-    """Send the pieces of one or more responses.
+def send(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piece]:
+    """Send the pieces of one or more responses. Returns the rest, to be sent when the transport has no unsent data.
 
     Raises StorageError if a piece cannot be read from its file. The response is then incomplete, so that the caller
     must close the connection. Hot: called for each connection with responses in each event-loop iteration."""
     for piece in pieces:
         if not isinstance(piece, _IN_MEMORY):
-            pieces = _send_from_files(transport, pieces)
-            break
+            return _send_from_files(transport, pieces)
     in_memory = cast("Sequence[bytes | bytearray | memoryview]", pieces)
     if len(in_memory) == 1:
         transport.write(in_memory[0])
     elif in_memory:
         transport.writelines(in_memory)
+    return ()
 
 
 def send_encrypted(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piece]:
-    """Like `send`, but sends at most `ENCRYPTED_BYTES_MAX` bytes. Returns the rest."""
-    ready: list[bytes | bytearray | memoryview] = []
-    free_bytes = ENCRYPTED_BYTES_MAX
-    rest: Sequence[Piece] = ()
-    for index, piece in enumerate(pieces):
-        if len(piece) > free_bytes:
-            ready.append(piece[:free_bytes] if isinstance(piece, _IN_MEMORY) else piece.read(free_bytes))
-            later = memoryview(piece)[free_bytes:] if isinstance(piece, _IN_MEMORY) else piece.without(free_bytes)
-            rest = [later, *pieces[index + 1 :]]
-            break
-        ready.append(piece if isinstance(piece, _IN_MEMORY) else piece.read())
-        free_bytes -= len(piece)
-    transport.writelines(ready)
-    return rest
+    """Like `send`, but sends at most `ENCRYPTED_BYTES_MAX` bytes. The rest may follow at any time."""
+    return _send_through_memory(transport, pieces, ENCRYPTED_BYTES_MAX)
 
 
 def _send_from_files(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piece]:
-    """Send as much as possible with `sendfile`. Returns the remaining pieces, read into memory."""
     descriptor = _socket_to_pass_by(transport)
     if descriptor is not None:
-        pieces = _send_directly(descriptor, pieces)
-    return [piece if isinstance(piece, _IN_MEMORY) else piece.read() for piece in pieces]
+        pieces, may_continue = _send_directly(descriptor, pieces)
+        if may_continue:
+            return pieces
+    return _send_through_memory(transport, pieces, BUFFERED_BYTES_MAX)
 
 
 def _socket_to_pass_by(transport: asyncio.Transport) -> int | None:
@@ -115,23 +108,47 @@ def _socket_to_pass_by(transport: asyncio.Transport) -> int | None:
     return None if connected is None else int(connected.fileno())
 
 
-def _send_directly(descriptor: int, pieces: Sequence[Piece]) -> Sequence[Piece]:
-    """Send what the socket accepts without blocking. Returns the rest."""
+def _send_directly(descriptor: int, pieces: Sequence[Piece]) -> tuple[Sequence[Piece], bool]:
+    """Send up to `DIRECT_BYTES_MAX` bytes without blocking. Returns the rest, and whether all of them were accepted."""
     # uvloop's socket object does not support `send`, so this creates another one for the same descriptor.
     connected = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)
+    free_bytes = DIRECT_BYTES_MAX
     try:
         for index, piece in enumerate(pieces):
+            size = min(len(piece), free_bytes)
             try:
                 if isinstance(piece, _IN_MEMORY):
-                    sent = connected.send(piece, _MORE_FOLLOWS if index + 1 < len(pieces) else 0)
+                    sent = connected.send(memoryview(piece)[:size], _MORE_FOLLOWS if index + 1 < len(pieces) else 0)
                 else:
                     file = piece.descriptor()
-                    sent = os.sendfile(descriptor, file, piece.position, len(piece)) if file is not None else 0
+                    sent = os.sendfile(descriptor, file, piece.position, size) if file is not None else 0
             except OSError:
                 sent = 0
             if sent < len(piece):
-                rest = memoryview(piece)[sent:] if isinstance(piece, _IN_MEMORY) else piece.without(sent)
-                return [rest, *pieces[index + 1 :]]
+                return _rest(pieces, index, sent), sent == size
+            free_bytes -= sent
     finally:
         connected.detach()
-    return ()
+    return (), True
+
+
+def _send_through_memory(transport: asyncio.Transport, pieces: Sequence[Piece], size_bytes_max: int) -> Sequence[Piece]:
+    """Pass the first bytes to the transport. Returns the rest."""
+    ready: list[bytes | bytearray | memoryview] = []
+    free_bytes = size_bytes_max
+    rest: Sequence[Piece] = ()
+    for index, piece in enumerate(pieces):
+        if len(piece) > free_bytes:
+            ready.append(piece[:free_bytes] if isinstance(piece, _IN_MEMORY) else piece.read(free_bytes))
+            rest = _rest(pieces, index, free_bytes)
+            break
+        ready.append(piece if isinstance(piece, _IN_MEMORY) else piece.read())
+        free_bytes -= len(piece)
+    transport.writelines(ready)
+    return rest
+
+
+def _rest(pieces: Sequence[Piece], index: int, count: int) -> Sequence[Piece]:
+    """What follows after `count` bytes of the piece at `index`."""
+    piece = pieces[index]
+    return [memoryview(piece)[count:] if isinstance(piece, _IN_MEMORY) else piece.without(count), *pieces[index + 1 :]]

@@ -143,6 +143,10 @@ def _reading() -> list[Scenario]:
         fetch("fetch-one-consumer", "2 GB read by one consumer", 2 * GIBIBYTE, importance=1, consumers=1),
         fetch("fetch-four-consumers", "2 GB read by four consumers", 2 * GIBIBYTE, consumers=4),
         fetch("fan-out-ten", "200 MB read by each of ten consumers", GIBIBYTE // 5, consumers=10, fan_out=True),
+        fetch(
+            "catch-up-ten", "the same with responses of 50 MB", GIBIBYTE // 5,
+            consumers=10, fan_out=True, fetch_bytes_max=50 << 20,
+        ),
         Scenario(
             name="tail-hundred",
             number=5,

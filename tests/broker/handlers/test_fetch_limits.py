@@ -1,4 +1,4 @@
-"""The size limit of a partition in each version of Fetch."""
+"""The size limit of a partition in each version of Fetch, and the memory of a response."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ from support.log import batch
 from support.processes.data_node import DataNode, data_node
 from support.processes.raw_client import produce_request
 
+from millstream.broker.fetching.collector import LONG_RESPONSE_BYTES
 from millstream.broker.handlers import fetch, produce
+from millstream.broker.log import StoredSlice
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 
 
@@ -49,3 +51,22 @@ def test_first_batch_is_returned_completely_since_v3(version: int) -> None:
         with_records(node, bytes(1000))
         found = fetched(node, version, partition_max_bytes=100)
         assert 12 + int.from_bytes(found[8:12], "big") == len(found) > 1000
+
+
+def test_long_response_leaves_most_records_in_their_files_when_each_partition_has_few() -> None:
+    names = [f"orders-{number}" for number in range(20)]
+    with data_node() as node:
+        for name in names:
+            node.create(name)
+            for _ in range(4):
+                node.begin(produce.handle, produce_request(name, batch(bytes(50_000)), acks=1), version=8)
+        node.commit()
+        requested = [FetchPartition(partition=0, partition_max_bytes=1 << 20)]
+        request = FetchRequest(
+            max_bytes=50 << 20, topics=[FetchTopic(topic=name, partitions=requested) for name in names]
+        )
+        found = [topic.partitions[0].records for topic in node.begin(fetch.handle, request, version=11).responses]
+        assert len(found) == len(names)
+        assert all(len(records) > 200_000 for records in found)
+        in_memory_bytes = sum(len(records) for records in found if not isinstance(records, StoredSlice))
+        assert LONG_RESPONSE_BYTES <= in_memory_bytes < LONG_RESPONSE_BYTES + len(found[0])

@@ -1,4 +1,4 @@
-"""Stored slices have the same bytes as a read, even with a wrong index, and are invalid once the log has changed."""
+"""Stored slices have the same bytes as a read, even with a wrong index, and keep them when the log changes."""
 
 from __future__ import annotations
 
@@ -171,22 +171,57 @@ def _compact(on_disk: LogOnDisk) -> None:
     assert on_disk.compact(NOW_MS)
 
 
-def _delete(on_disk: LogOnDisk) -> None:
-    on_disk.logs.delete(on_disk.log)
+def _restart(on_disk: LogOnDisk) -> None:
+    on_disk.log.truncate_fully_and_start_at(0)
+    for _ in range(60):
+        on_disk.append(batch(bytes(170)))
 
 
-@pytest.mark.parametrize("change", [_truncate, _retain, _compact, _delete])
-def test_stored_slice_is_invalid_when_the_log_has_changed(change: Callable[[LogOnDisk], None]) -> None:
-    """Another file may have the path, or the file may have other bytes at the position."""
-    policy = ("compact",) if change is _compact else ("delete",)
+def of_three_segments(policy: str) -> LogOnDisk:
     on_disk = LogOnDisk(
-        LogConfig(segment_bytes=6000, cleanup_policy=policy, min_cleanable_dirty_ratio=0.0, index_interval_bytes=500)
+        LogConfig(segment_bytes=6000, cleanup_policy=(policy,), min_cleanable_dirty_ratio=0.0, index_interval_bytes=500)
     )
     for _ in range(60):
         on_disk.append(keyed_batch([(b"key", bytes(170))]))
+    assert len(on_disk.log.segments) == 3
+    return on_disk
+
+
+@pytest.mark.parametrize("change", [_truncate, _retain, _compact, _restart])
+def test_stored_slice_keeps_its_bytes_when_its_segment_changes(change: Callable[[LogOnDisk], None]) -> None:
+    """Another file may have the path, or the file may have other bytes at the position."""
+    on_disk = of_three_segments("compact" if change is _compact else "delete")
+    whole = stored(on_disk)
+    before, rest = whole.read(), whole.without(300)
+    change(on_disk)
+    assert (whole.read(), whole.read(10)) == (before, before[:10])
+    assert rest.read() == whole.without(300).read() == before[300:]
+
+
+def test_stored_slice_stays_in_its_file_when_other_segments_change() -> None:
+    on_disk = of_three_segments("compact")
+    active = on_disk.log.active
+    slice_ = stored(on_disk, active.base_offset)
+    assert on_disk.compact(NOW_MS)
+    on_disk.disk.damage(active.log_path, 0, b"from the file")
+    assert slice_.read(13) == b"from the file"
+
+
+def test_retention_goes_on_when_a_stored_slice_cannot_be_read() -> None:
+    on_disk = of_three_segments("delete")
+    slice_ = stored(on_disk)
+    del on_disk.disk.content(slice_.path)[len(slice_) // 2 :]
+    _retain(on_disk)
+    for each in (slice_, slice_.without(300)):
+        with pytest.raises(StorageError, match="is shorter than"):
+            each.read(1)
+
+
+def test_stored_slice_is_invalid_when_the_log_is_deleted() -> None:
+    on_disk = filled()
     whole = stored(on_disk)
     rest = whole.without(300)
-    change(on_disk)
+    on_disk.logs.delete(on_disk.log)
     for slice_ in (whole, rest, whole.without(300)):
         with pytest.raises(StorageError):
             slice_.read()

@@ -8,6 +8,7 @@ import random
 import socket
 import ssl
 import struct
+import sys
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, cast
@@ -22,8 +23,14 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import LogConfig, LogManager, PartitionLog
 from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, TlsRules
-from millstream.broker.network.connection import UNREAD_BYTES_MAX
-from millstream.broker.network.sending import ENCRYPTED_BYTES_MAX, StoredPiece, send
+from millstream.broker.network.connection import UNREAD_BYTES_MAX, Connection
+from millstream.broker.network.sending import (
+    BUFFERED_BYTES_MAX,
+    DIRECT_BYTES_MAX,
+    ENCRYPTED_BYTES_MAX,
+    StoredPiece,
+    send,
+)
 from millstream.broker.platform.clock import SystemClock
 from millstream.broker.request import Deferred, RequestContext
 from millstream.protocol import encode
@@ -205,7 +212,7 @@ def test_responses_from_files_equal_responses_from_memory(
 def test_slow_client_receives_every_response_complete_and_in_order(
     log: PartitionLog, sent_from_files: list[int], new_loop: Callable[[], asyncio.AbstractEventLoop]
 ) -> None:
-    """The socket accepts only a part. The rest and the next responses wait in memory."""
+    """The socket accepts only a part. The rest and the next responses wait."""
     requested = [[(number, 4 << 20)] for number in range(6)]
 
     async def scenario(served: Served) -> None:
@@ -220,6 +227,41 @@ def test_slow_client_receives_every_response_complete_and_in_order(
 
     serve(log, scenario, new_loop)
     assert sent_from_files[0] < 4 << 20
+
+
+@pytest.mark.parametrize("new_loop", LOOPS)
+def test_long_response_stays_in_its_file_while_the_client_does_not_read(
+    log: PartitionLog, sent_from_files: list[int], new_loop: Callable[[], asyncio.AbstractEventLoop]
+) -> None:
+    """Later, it is sent from there in parts. Afterwards, the connection buffers responses as before."""
+    reads = [(0, 12 << 20), (90, 4 << 20), (5, 10), (0, 12 << 20)]
+
+    async def scenario(served: Served) -> None:
+        reader, writer, transport = await stall(served, fetch(1, *reads))
+        assert transport.get_write_buffer_size() <= BUFFERED_BYTES_MAX
+        cast("Any", writer.transport).resume_reading()
+        wanted = served.answer(1, *reads)
+        assert await reader.readexactly(len(wanted)) == wanted
+        assert transport.get_write_buffer_limits()[1] == UNREAD_BYTES_MAX
+        assert sum(sent_from_files) > len(wanted) / 2
+        writer.close()
+
+    serve(log, scenario, new_loop)
+    assert max(sent_from_files) <= DIRECT_BYTES_MAX
+
+
+def test_connection_is_not_idle_while_its_client_reads_a_long_response(log: PartitionLog) -> None:
+    async def scenario(served: Served) -> None:
+        reader, writer, transport = await stall(served, fetch(1, *[(0, 12 << 20)] * 4))
+        connection = cast("Connection", transport.get_protocol())
+        assert not connection.close_if_idle_since(sys.maxsize)
+        cast("Any", writer.transport).resume_reading()
+        await reader.readexactly(24 << 20)
+        assert not connection.close_if_idle_since(sys.maxsize)
+        assert connection.close_if_idle_since(sys.maxsize)
+        writer.close()
+
+    serve(log, scenario)
 
 
 @pytest.mark.parametrize("new_loop", LOOPS)
@@ -286,7 +328,9 @@ def test_buffered_data_is_sent_before_records_from_a_file_when_the_socket_become
         with pytest.raises(BlockingIOError):
             while got.extend(client.recv(1 << 20)) is None:
                 pass
-        send(transport, [b"head", cast("StoredPiece", stored), b"tail"])
+        rest = send(transport, [b"head", cast("StoredPiece", stored), b"tail"])
+        while rest:
+            rest = send(transport, rest)
         writer.close()
         answered.set()
 
@@ -326,21 +370,34 @@ def test_segment_file_is_reopened_when_the_open_files_limit_closed_it(logs: LogM
     serve(log, scenario)
 
 
-def _cut_from_outside(log: PartitionLog) -> None:
-    os.truncate(log.active.log_path, 1 << 19)
-
-
 def _truncate(log: PartitionLog) -> None:
-    log.truncate_to(5)
+    log.truncate_to(235)  # the socket does not have these records yet
 
 
 def _delete_by_age(log: PartitionLog) -> None:
     assert log.apply_retention(NOW_MS + 1_000_000_000, log.log_end_offset)
 
 
-@pytest.mark.parametrize("change", [_cut_from_outside, _truncate, _delete_by_age])
+@pytest.mark.parametrize("with_tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("change", [_truncate, _delete_by_age])
+def test_slow_client_receives_its_whole_response_when_the_log_drops_the_records(
+    log: PartitionLog, change: Callable[[PartitionLog], None], with_tls: bool
+) -> None:
+    reads = [(0, 12 << 20), (1, 12 << 20)]
+
+    async def scenario(served: Served) -> None:
+        wanted = served.answer(1, *reads)
+        reader, writer, _ = await stall(served, fetch(1, *reads))
+        change(log)
+        cast("Any", writer.transport).resume_reading()
+        assert await reader.readexactly(len(wanted)) == wanted
+        writer.close()
+
+    serve(log, scenario, with_tls=with_tls)
+
+
 def test_only_the_affected_connection_is_closed_when_records_disappear_before_they_are_sent(
-    log: PartitionLog, change: Callable[[PartitionLog], None], caplog: pytest.LogCaptureFixture
+    log: PartitionLog, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The client may already have received the size of the response."""
 
@@ -351,7 +408,7 @@ def test_only_the_affected_connection_is_closed_when_records_disappear_before_th
         writer.write(fetch(1, (2, 1 << 20)))
         await until_held(served)
         whole = served.answer(1, (2, 1 << 20))
-        change(log)
+        os.truncate(log.active.log_path, 1 << 19)
         answer_held(served)
         got = await reader.read()
         assert len(got) < len(whole)
@@ -366,6 +423,20 @@ def test_only_the_affected_connection_is_closed_when_records_disappear_before_th
 
     serve(log, scenario)
     assert "records for its fetch response cannot be read" in caplog.text
+
+
+async def stall(served: Served, request: bytes) -> tuple[asyncio.StreamReader, asyncio.StreamWriter, asyncio.Transport]:
+    """Send the request and do not read. Returns when the socket is full, also with the transport of the broker."""
+    assert served.listener is not None
+    reader, writer = await served.connect()
+    cast("Any", writer.transport).pause_reading()
+    writer.write(request)
+    while True:
+        for connection in served.listener.connections:
+            transport = connection._transport
+            if connection._unsent and transport is not None and transport.get_write_buffer_size():
+                return reader, writer, transport
+        await asyncio.sleep(0)
 
 
 async def until_held(served: Served) -> None:
