@@ -38,7 +38,8 @@ WRITTEN_BYTES_MAX = 10 << 30
 # Duration and maximum number of the rehearsals.
 REHEARSAL_S = 2.0
 REHEARSALS_MAX = 8
-# No further rehearsal is needed if the JVM's compiler used at most this part of a core during the last one.
+# No further rehearsal is needed if the JVM's compiler used at most this part of a core during the last one. This is
+# more than COMPILING_CORES_MAX, because the time also covers new connections and the reading back.
 REHEARSAL_COMPILING_CORES_MAX = 0.1
 # Other loads are repeated until the best of the last REPEATS_COMPARED runs is less than REPEATED_GAIN faster than the
 # best one before.

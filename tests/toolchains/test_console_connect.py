@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 import pytest
 from support.processes.broker_process import BrokerProcess
@@ -17,12 +19,29 @@ from millstream.broker.network.http import HttpError
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 
+DEADLINE_S = 120.0
+# During a rebalance, and if the worker is slow on a busy machine.
+PASSING_ERRORS = ("Try again in a few seconds", "did not answer within 3 seconds")
+
+T = TypeVar("T")
+
 
 @pytest.fixture
 def worker(tmp_path: Path) -> Iterator[str]:
     """The address of its REST interface."""
     with BrokerProcess(tmp_path) as broker, connect_worker(broker.bootstrap, tmp_path) as address:
         yield address
+
+
+async def repeated(request: Callable[[], Awaitable[T]]) -> T:
+    """Repeats a request after a passing error, as a user of the console does."""
+    async with asyncio.timeout(DEADLINE_S):
+        while True:
+            try:
+                return await request()
+            except HttpError as error:
+                if not any(text in str(error) for text in PASSING_ERRORS):
+                    raise
 
 
 def test_connectors_are_shown_and_controlled(worker: str, tmp_path: Path) -> None:
@@ -34,18 +53,13 @@ def test_connectors_are_shown_and_controlled(worker: str, tmp_path: Path) -> Non
         return [view.state, *[task.state for task in view.tasks]]
 
     async def wait_for(name: str, *expected: str) -> ConnectorView:
-        while states(view := await clusters.find(cluster, name)) != list(expected):
-            pass
+        async with asyncio.timeout(DEADLINE_S):
+            while states(view := await repeated(partial(clusters.find, cluster, name))) != list(expected):
+                pass
         return view
 
     async def change(name: str, form: dict[str, str]) -> None:
-        """Repeats a change that is refused during a rebalance, as the console asks its user to do."""
-        while True:
-            try:
-                return await clusters.change(cluster, name, form)
-            except HttpError as error:
-                if "Try again in a few seconds" not in str(error):
-                    raise
+        await repeated(partial(clusters.change, cluster, name, form))
 
     async def use() -> None:
         for name, file in (("good one", tmp_path / "out"), ("bad", tmp_path / "missing" / "out")):

@@ -11,6 +11,7 @@ from support.log import keyed_batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import create_topic
 from support.processes.raw_client import RawClient
+from support.processes.settings import change_settings
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Batches, Leader, Member
 from support.toolchains.plain_kafka import PlainKafka
@@ -278,21 +279,9 @@ def test_name_of_the_queue_is_checked_when_the_group_is_configured(broker: Broke
 
 
 def allow_new_queues(jobs: Jobs, *, is_allowed: bool) -> None:
-    value = "true" if is_allowed else "false"
-    config = AlterableConfig(name="errors.deadletterqueue.auto.create.topics.enable", value=value)
-    resource = AlterConfigsResource(resource_type=ResourceType.BROKER, resource_name="", configs=[config])
-    [response] = jobs.leader.call(IncrementalAlterConfigsRequest(resources=[resource]), version=1).responses
-    assert response.error_code == ErrorCode.NONE, response
-    # Kafka answers before its broker has applied the setting.
+    settings = {"errors.deadletterqueue.auto.create.topics.enable": "true" if is_allowed else "false"}
     [node] = jobs.leader.call(MetadataRequest(topics=[]), version=9).brokers
-    described = DescribeConfigsResource(
-        resource_type=ResourceType.BROKER, resource_name=str(node.node_id), configuration_keys=[config.name]
-    )
-    while True:
-        [result] = jobs.leader.call(DescribeConfigsRequest(resources=[described]), version=4).results
-        [applied] = result.configs
-        if applied.value == value:
-            return
+    change_settings(jobs.leader, ResourceType.BROKER, "", settings, applied_to=str(node.node_id))
 
 
 def test_missing_queue_is_created(jobs: Jobs) -> None:

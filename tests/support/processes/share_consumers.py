@@ -11,15 +11,8 @@ from pathlib import Path
 from typing import Self
 
 from millstream.protocol.config_numbers import ResourceType
-from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
 from support.processes.raw_client import RawClient
+from support.processes.settings import change_settings
 
 DEADLINE_S = 60.0
 PROGRAM = Path(__file__).with_name("share_consumer_process.py")
@@ -27,20 +20,9 @@ PROGRAM = Path(__file__).with_name("share_consumer_process.py")
 
 def configure_group(bootstrap: str, group: str, **settings: str) -> None:
     """`settings` are those of the group, with underscores for dots."""
-    configs = [AlterableConfig(name=name.replace("_", "."), value=value) for name, value in settings.items()]
-    resource = AlterConfigsResource(resource_type=ResourceType.GROUP, resource_name=group, configs=configs)
-    wanted = {config.name: config.value for config in configs}
-    asked = DescribeConfigsResource(resource_type=ResourceType.GROUP, resource_name=group, configuration_keys=[*wanted])
-    deadline_s = time.monotonic() + DEADLINE_S
+    dotted = {name.replace("_", "."): value for name, value in settings.items()}
     with RawClient(bootstrap.partition(",")[0]) as client:
-        [response] = client.call(IncrementalAlterConfigsRequest(resources=[resource]), version=1).responses
-        assert response.error_code == ErrorCode.NONE, response
-        # Kafka answers before its broker has applied the settings.
-        while True:
-            [result] = client.call(DescribeConfigsRequest(resources=[asked]), version=4).results
-            if {config.name: config.value for config in result.configs} == wanted:
-                return
-            assert time.monotonic() < deadline_s, result
+        change_settings(client, ResourceType.GROUP, group, dotted)
 
 
 class ShareConsumers:
