@@ -64,6 +64,10 @@ class ReplicaTarget:
         # High watermark and log start offset that the follower already knows.
         self.sent_offsets = (-1, -1)
 
+    @property
+    def has_unsent_records(self) -> bool:
+        return not self.awaits_request and self.request.fetch_offset < self.partition.log.journalled_end_offset
+
     def log_grew(self) -> None:
         if not self.awaits_request:
             self.session.has_records(self)
@@ -164,7 +168,7 @@ class ReplicaSession:
         if self._waiting is not None:
             self._waiting.end()
         self.epoch = 1 if self.epoch == EPOCH_MAX else self.epoch + 1
-        self._max_bytes = request.max_bytes
+        self._max_bytes = max(1, request.max_bytes)  # the first batch is always returned (KIP-74)
         for forgotten in request.forgotten_topics_data:
             for index in forgotten.partitions:
                 self._forget((forgotten.topic_id, index))
@@ -201,8 +205,7 @@ class ReplicaSession:
         target = self._targets.pop(key, None)
         if target is not None:
             target.partition.readers.remove_replica(target)
-            self._with_records.pop(target, None)
-            self._with_moved_offsets.pop(target, None)
+            self._unqueue(target)
 
     # --- notifications -------------------------------------------------------------------------------------------
 
@@ -241,25 +244,29 @@ class ReplicaSession:
         for target in [*self._with_records, *self._with_moved_offsets]:
             if remaining <= 0:
                 return response
-            self._with_records.pop(target, None)
-            self._with_moved_offsets.pop(target, None)
             if target.awaits_request:
+                self._unqueue(target)
                 continue
-            must_wait = self._is_held_back(target)
-            data = target.read(
-                0 if must_wait else remaining,
-                at_least_one_batch=not must_wait and remaining == self._max_bytes,
-            )
+            must_wait, is_first = self._is_held_back(target), remaining == self._max_bytes
+            data = target.read(0 if must_wait else remaining, at_least_one_batch=is_first and not must_wait)
+            if data is not None:
+                if data.records:
+                    remaining -= len(data.records)
+                    sent(self._throttle, target.partition, len(data.records))
+                _add(response, topics, target.key[0], data)
+            if target.has_unsent_records and not must_wait and not is_first:
+                # Its next batch does not fit. It keeps its place, so the next response begins with it.
+                self._with_records[target] = None
+                return response
+            self._unqueue(target)
             if must_wait and not target.awaits_request:
                 # The partition's records are held back for now. The next request reads them.
                 self._with_records[target] = None
-            if data is None:
-                continue
-            if data.records:
-                remaining -= len(data.records)
-                sent(self._throttle, target.partition, len(data.records))
-            _add(response, topics, target.key[0], data)
         return response
+
+    def _unqueue(self, target: ReplicaTarget) -> None:
+        self._with_records.pop(target, None)
+        self._with_moved_offsets.pop(target, None)
 
     def _is_held_back(self, target: ReplicaTarget) -> bool:
         return is_held_back(self._throttle, target.partition, self.follower.node_id)

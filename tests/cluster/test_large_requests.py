@@ -143,6 +143,24 @@ def test_large_records_survive_kills_of_their_leaders(tmp_path: Path) -> None:
         assert read_numbers(cluster.bootstrap) == writer.delivered == list(range(len(writer.delivered)))
 
 
+def test_follower_catches_up_without_new_writes_when_it_missed_more_than_one_response(tmp_path: Path) -> None:
+    partitions, batches = 12, 3
+    with ClusterProcess(tmp_path, settings={"replica.fetch.response.max.bytes": "2000000", **IMPATIENT}) as cluster:
+        create_replicated_topic(cluster.bootstrap, TOPIC, 2, partitions=partitions)
+        wait_until_all_in_sync(cluster, TOPIC)
+        follower, *_ = cluster.nodes.values()
+        follower.kill()
+        client = producer(cluster.bootstrap, enable_idempotence=True)
+        for number in range(partitions * batches):
+            client.produce(TOPIC, value_of(number), partition=number % partitions)
+        assert client.flush(DEADLINE_S) == 0
+        follower.start()
+        wait_until_all_in_sync(cluster, TOPIC)
+        for index in range(partitions):
+            [segment] = (follower.data_directory / f"{TOPIC}-{index}").glob("*.log")
+            assert segment.stat().st_size > batches * VALUE_BYTES
+
+
 def test_backup_has_all_large_records_that_were_written_before_it(start_broker: StartBroker, tmp_path: Path) -> None:
     """The journal is copied after the segments, and must not refer to records that they got meanwhile."""
     node = start_broker({"log.segment.bytes": "10000000"})

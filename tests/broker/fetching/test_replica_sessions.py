@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from collections.abc import Awaitable, Callable
 
+import pytest
 from simulation import SimulatedFilesystem
 from support.log.batches import NOW_MS, batch
 from support.processes.partition_host import NODE_ID, StandaloneHost
@@ -122,3 +124,43 @@ def test_fetch_returns_after_one_append_when_nothing_follows() -> None:
         assert response.done() and offsets(response.result()) == [0]
 
     run_with_leader(scenario)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_follower_receives_all_records_when_they_need_many_responses(seed: int) -> None:
+    """Nothing more is appended. Batches may exceed the rest of a response, or the limit of their partition."""
+    chance = random.Random(seed)
+    max_bytes, partition_max_bytes = chance.randrange(8000) if seed else 0, chance.randrange(3000)
+
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        logs = LogManager(SimulatedFilesystem(seed=1), "data")
+        logs.load_all()
+        host = StandaloneHost(PageCache(loop=loop), lambda partition: None)
+        partitions = [Partition(logs.get_or_create("orders", TOPIC_ID, index), host) for index in range(12)]
+        for index, partition in enumerate(partitions):
+            partition.lead(PartitionImage(index, (NODE_ID, FOLLOWER), (NODE_ID,), leader=NODE_ID, leader_epoch=1))
+            for _ in range(chance.randrange(10)):
+                partition.append(batch(bytes(chance.randrange(2000))), now_ms=NOW_MS)
+            partition.write_out()
+        sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop)
+        stored = [0] * len(partitions)
+        # As a follower does, each request names only the partitions whose offsets have changed.
+        changed, epoch = list(range(len(partitions))), 0
+        while changed:
+            wanted = [
+                FetchPartition(partition=index, fetch_offset=stored[index], partition_max_bytes=partition_max_bytes)
+                for index in changed
+            ]
+            topics = [FetchTopic(topic_id=TOPIC_ID, partitions=wanted)]
+            request = FetchRequest(max_wait_ms=0, max_bytes=max_bytes, session_id=7, session_epoch=epoch, topics=topics)
+            session = sessions.open(request, Follower(FOLLOWER, 1), "fetcher")
+            response = session.fetch(request, lambda topic_id, index: partitions[index])
+            assert isinstance(response, FetchResponse)
+            found = [data for topic in response.responses for data in topic.partitions if data.records]
+            for data in found:
+                stored[data.partition_index] += len(list(iterate_batches(data.records)))
+            changed, epoch = [data.partition_index for data in found], epoch + 1
+        assert stored == [partition.log.log_end_offset for partition in partitions]
+
+    asyncio.run(scenario())
