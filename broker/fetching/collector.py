@@ -41,7 +41,7 @@ CONVERTED_BYTES_MAX = 64 * 1024
 # Minimum size for sending records from the segment file with `sendfile`. For less, copying them through memory is
 # cheaper.
 STORED_BYTES_MIN = 512 * 1024
-# The same for the further partitions of a response that already has this many bytes. It would use too much memory.
+# A smaller minimum applies once a response has `LONG_RESPONSE_BYTES`, so that a long response needs little memory.
 LONG_RESPONSE_BYTES = 1024 * 1024
 LONG_RESPONSE_STORED_BYTES_MIN = 64 * 1024
 assert LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder passes on only long records unchanged"

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import errno
 import threading
+import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from functools import wraps
@@ -55,10 +56,34 @@ def _sync_all(file: File) -> None:
     file.datasync()
 
 
+class HeldFile:
+    """An open file for reading. It keeps its content when its path is removed or replaced."""
+
+    __slots__ = ("__weakref__", "_file", "_path")
+
+    def __init__(self, file: File, path: str) -> None:
+        self._file = file
+        self._path = path
+
+    def descriptor(self) -> int | None:
+        return self._file.descriptor()
+
+    def pread(self, length: int, position: int) -> bytes:
+        try:
+            return self._file.pread(length, position)
+        except OSError as error:
+            raise storage_error(error, "read", self._path) from error
+
+
+def _close_held(held: set[File], file: File) -> None:
+    held.discard(file)
+    file.close()
+
+
 class Disk:
     """Files by path. Every method raises StorageError if the operating system reports an error."""
 
-    __slots__ = ("_files", "_files_in", "_limit", "filesystem")
+    __slots__ = ("_files", "_files_in", "_held", "_limit", "filesystem")
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
@@ -67,13 +92,14 @@ class Disk:
         self._files: OrderedDict[str, File] = OrderedDict()
         # Paths of the open files by directory, so that closing one partition does not search all open files.
         self._files_in: dict[str, set[str]] = {}
+        self._held: set[File] = set()
 
     def _file(self, path: str, create: bool = False) -> File:
         file = self._files.get(path)
         if file is not None:
             self._files.move_to_end(path)
             return file
-        while len(self._files) >= self._limit:
+        while len(self._files) + len(self._held) >= self._limit:
             self._close_least_recently_used()
         try:
             file = self.filesystem.open(path, create=create)
@@ -90,6 +116,24 @@ class Disk:
 
     def _close_least_recently_used(self) -> None:
         self.forget(next(iter(self._files)))
+
+    def hold(self, path: str) -> HeldFile | None:
+        """Keep the file open until nothing refers to the result. Held files may take half of the limit of open files.
+
+        Returns None if they do, or if the file cannot be opened."""
+        if len(self._held) >= self._limit // 2:
+            return None
+        self.forget(path)
+        while len(self._files) + len(self._held) >= self._limit:
+            self._close_least_recently_used()
+        try:
+            file = self.filesystem.open(path)
+        except OSError:
+            return None
+        self._held.add(file)
+        held = HeldFile(file, path)
+        weakref.finalize(held, _close_held, self._held, file)
+        return held
 
     def append(self, path: str, buffers: Sequence[Buffer]) -> int:
         """Append to `path` and create it if it does not exist. Returns the number of bytes written."""
@@ -366,7 +410,7 @@ class LogDisk(Disk):
     def __init__(self, disk: Disk, directory: str) -> None:
         self._log_filesystem = LogFilesystem(disk.filesystem)
         super().__init__(self._log_filesystem, disk._limit)
-        self._files, self._files_in = disk._files, disk._files_in
+        self._files, self._files_in, self._held = disk._files, disk._files_in, disk._held
         self._directory = directory
 
     @property

@@ -340,6 +340,7 @@ class LogManager:
 
     def delete(self, log: PartitionLog, now_ms: int = 0) -> None:
         """Delete the log. Its directory is renamed now, and removed `file.delete.delay.ms` after `now_ms`."""
+        log.segments.release_files(log.segments)
         self._forget(log)
         due_ms = now_ms + log.config.file_delete_delay_ms if now_ms else 0
         self._directories.delete(log.topic, log.partition, log.topic_id, due_ms)

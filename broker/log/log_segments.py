@@ -191,8 +191,8 @@ class LogSegments(Sequence[Segment]):
     # --- removing --------------------------------------------------------------------------------------------------
 
     def release_files(self, segments: Iterable[Segment]) -> None:
-        """Call this before their files are truncated, removed or replaced: responses may still need their records."""
-        self.stored_slices.keep_in_memory({segment.log_path for segment in segments})
+        """Call this before their files are removed or replaced: responses may still need their records."""
+        self.stored_slices.before_removal({segment.log_path for segment in segments})
 
     def truncation_point(self, offset: int) -> TruncationPoint:
         """`offset` must not be below the first segment."""
@@ -207,8 +207,9 @@ class LogSegments(Sequence[Segment]):
         """Drop all batches from `point` on. Returns the file that must be synced before the next append.
 
         Without this sync, a crash could restore the old batches after the new ones."""
-        self.release_files(self._segments[point.segment_index :])
         segment = self._segments[point.segment_index]
+        self.stored_slices.before_truncation(segment.log_path, point.position)
+        self.release_files(self._segments[point.segment_index + 1 :])
         self._drop(self._segments[point.segment_index + 1 :])
         self._changed_segments[segment.base_offset] = segment
         segment.truncate_to(point.offset, point.position)

@@ -1,26 +1,25 @@
 """Whole batches that are sent to a consumer directly from the segment file, without copying them through this process.
 
-A slice is created when a fetch is read, and used while its response is sent. With a slow client, that takes long. In
-the meantime the log may change, and the path may belong to another file:
+A slice is created when a fetch is read, and used while its response is sent. With a slow client, that takes long. A
+slice normally keeps no file open. Otherwise a thousand slow consumers would need a thousand descriptors.
 
-    append                              nothing: a slice ends at or before the written end, and those bytes stay
-    retention, compaction, truncation   the slices of the affected segments are read into memory first
-    the log is deleted or closed        all slices are invalid
+    the log changes by                effect on its slices
+    an append                         none: a slice ends at or before the written end
+    removing or replacing a segment   they hold the old file open, if a descriptor is free (`Disk.hold`)
+    truncating a segment              those that end after the cut are invalid
 
 The client was already promised the length of an invalid slice. So its connection is closed, and it fetches again.
-A truncation also changes bytes that wait in a socket, because `sendfile` does not copy them. That takes an unclean
-election, and as in Kafka, the client detects it by the checksum.
 
-A slice keeps no file open. Otherwise a thousand slow consumers would need a thousand descriptors, and deleted segments
-would keep using disk space.
+`sendfile` does not copy, so a truncation also changes bytes that wait in a socket. Consumers see this only after an
+unclean election. As with Kafka, the checksum of such a batch is wrong.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Set
 from weakref import WeakSet
 
-from millstream.broker.log.disk import LogDisk
+from millstream.broker.log.disk import HeldFile, LogDisk
 from millstream.wal import CorruptionError, StorageError
 
 # Minimum size of a stored slice for callers that need the bytes in memory.
@@ -44,15 +43,26 @@ class StoredSlices:
         self._unsent.add(stored)
         return stored
 
-    def keep_in_memory(self, paths: Container[str]) -> None:
-        """Call this before these files are truncated, removed or replaced."""
-        for stored in self._unsent or ():
-            if stored.path in paths:
-                stored.keep_in_memory()
+    def before_removal(self, paths: Set[str]) -> None:
+        """These files are about to be removed or replaced. All slices of a file share one descriptor."""
+        affected = [stored for stored in self._read_by_path() if stored.path in paths]
+        held = {path: self.disk.hold(path) for path in sorted({stored.path for stored in affected})}
+        for stored in affected:
+            stored.held = held[stored.path]
+            stored.is_lost = stored.held is None
+
+    def before_truncation(self, path: str, size_bytes: int) -> None:
+        for stored in self._read_by_path():
+            if stored.path == path and stored.position + len(stored) > size_bytes:
+                stored.is_lost = True
+
+    def _read_by_path(self) -> list[StoredSlice]:
+        """The slices whose path still names their file."""
+        return [stored for stored in self._unsent or () if stored.held is None and not stored.is_lost]
 
 
 class StoredSlice:
-    __slots__ = ("__weakref__", "_failure", "_kept", "_size", "_slices", "path", "position")
+    __slots__ = ("__weakref__", "_size", "_slices", "held", "is_lost", "path", "position")
 
     def __init__(self, slices: StoredSlices, path: str, position: int, size_bytes: int) -> None:
         """Internal. Call `StoredSlices.add`."""
@@ -60,10 +70,9 @@ class StoredSlice:
         self.path = path
         self.position = position
         self._size = size_bytes
-        # The bytes, if the file no longer has them.
-        self._kept: memoryview | None = None
-        # Why they could not be kept.
-        self._failure = ""
+        # Only `StoredSlices` changes these.
+        self.held: HeldFile | None = None
+        self.is_lost = False
 
     def __len__(self) -> int:
         return self._size
@@ -71,38 +80,28 @@ class StoredSlice:
     def without(self, count: int) -> StoredSlice:
         """Returns the rest of the slice after the first `count` bytes."""
         rest = self._slices.add(self.path, self.position + count, self._size - count)
-        rest._failure = self._failure
-        if self._kept is not None:
-            rest._kept = self._kept[count:]
+        rest.held, rest.is_lost = self.held, self.is_lost
         return rest
 
     def descriptor(self) -> int | None:
-        """Returns the descriptor of the file for an immediate system call, or None if the caller must use `read`.
+        """Returns the descriptor of the file for an immediate system call, or None if the file system has none.
 
         Raises StorageError if the slice is invalid or the file cannot be opened."""
-        self._check()
-        return self._slices.disk.descriptor(self.path) if self._kept is None else None
+        return self.held.descriptor() if self.held is not None else self._disk().descriptor(self.path)
 
     def read(self, size_bytes_max: int = NEVER_STORED) -> bytes:
         """Returns the first bytes. Raises StorageError like `descriptor`, or if the file is too short."""
-        self._check()
         size = min(self._size, size_bytes_max)
-        if self._kept is not None:
-            return bytes(self._kept[:size])
-        data = self._slices.disk.pread(self.path, size, self.position)
+        if self.held is not None:
+            data = self.held.pread(size, self.position)
+        else:
+            data = self._disk().pread(self.path, size, self.position)
         if len(data) < size:
             raise CorruptionError(f"{self.path} is shorter than the {self.position + self._size} bytes written to it")
         return data
 
-    def keep_in_memory(self) -> None:
-        if self._kept is None and not self._failure:
-            try:
-                self._kept = memoryview(self.read())
-            except StorageError as error:
-                self._failure = str(error)
-
-    def _check(self) -> None:
-        if self._failure:
-            raise StorageError(self._failure)
-        if self._slices.disk.is_closed:
-            raise StorageError(f"the log of {self.path} was deleted or closed after the fetch was read")
+    def _disk(self) -> LogDisk:
+        disk = self._slices.disk
+        if self.is_lost or disk.is_closed:
+            raise StorageError(f"{self.path} was truncated, compacted or deleted after the fetch was read")
+        return disk

@@ -223,6 +223,14 @@ class Connection(asyncio.Protocol):
         self._pause_or_resume_reading()
 
     def resume_writing(self) -> None:
+        if self._unsent:
+            # Not at once: asyncio reports a lost connection twice if a write fails in this callback.
+            asyncio.get_running_loop().call_soon(self._go_on)
+        else:
+            self._go_on()
+
+    def _go_on(self) -> None:
+        """Send the next part of a long response. After the last one, start the requests that have waited."""
         self._client_reads = True
         if self._unsent:
             self.is_active = True
@@ -428,7 +436,7 @@ class Connection(asyncio.Protocol):
             self.close()
 
     def _send_part(self, pieces: Sequence[Piece]) -> None:
-        """Send the first part. `resume_writing` sends the next one, after other clients were served."""
+        """Send the first part. `_go_on` sends the next one, after other clients were served."""
         transport = self._transport
         if transport is None:
             return
@@ -443,13 +451,13 @@ class Connection(asyncio.Protocol):
             transport.set_write_buffer_limits(high=0 if self._unsent else UNREAD_BYTES_MAX)
         # Otherwise the transport has paused this connection, and will resume it.
         if self._unsent and self._client_reads:
-            self._client_reads = False
-            asyncio.get_running_loop().call_soon(self.resume_writing)
+            self.pause_writing()
+            asyncio.get_running_loop().call_soon(self._go_on)
 
     def _close_unreadable(self, error: StorageError) -> None:
         # The client may already have received the size of the response and a part of it.
         logger.error(
-            "closing the connection of %s: records for its fetch response cannot be read from disk: %s",
+            "closing the connection of %s: records for its fetch response cannot be read: %s",
             self.session.client_host,
             error,
         )
@@ -465,7 +473,7 @@ class Connection(asyncio.Protocol):
         return not self._in_flight and not self._waiting and not self._unsent
 
     def close_if_idle_since(self, oldest_ms: int) -> bool:
-        """Close the connection if no data arrived since `oldest_ms`. Returns whether it was closed.
+        """Close the connection if it was not active since `oldest_ms`. Returns whether it was closed.
 
         Called periodically: `is_active` is cheaper to maintain than the time of each read."""
         # A connection that is closing sends no more responses, so unanswered requests do not keep it open.

@@ -31,7 +31,7 @@ class StoredPiece(Protocol):
     def __len__(self) -> int: ...
 
     def descriptor(self) -> int | None:
-        """The file descriptor, valid until the next call of any log method. None if `read` must be used."""
+        """The file descriptor, valid until the next call of any log method. None if the file has none (simulation)."""
         ...
 
     def read(self, size_bytes_max: int = ..., /) -> bytes: ...
@@ -45,7 +45,7 @@ Piece = bytes | bytearray | memoryview | StoredPiece
 
 # Bytes that are encrypted before other clients are served. This takes about half a millisecond.
 ENCRYPTED_BYTES_MAX = 512 * 1024
-# The same for `sendfile`.
+# Bytes that are sent with `sendfile` before other clients are served.
 DIRECT_BYTES_MAX = 2 * 1024 * 1024
 # Bytes that the transport gets while `sendfile` is not possible.
 BUFFERED_BYTES_MAX = 64 * 1024
@@ -109,7 +109,7 @@ def _socket_to_pass_by(transport: asyncio.Transport) -> int | None:
 
 
 def _send_directly(descriptor: int, pieces: Sequence[Piece]) -> tuple[Sequence[Piece], bool]:
-    """Send up to `DIRECT_BYTES_MAX` bytes without blocking. Returns the rest, and whether all of them were accepted."""
+    """Send up to `DIRECT_BYTES_MAX` bytes without blocking. Returns the rest, and False if the socket is full."""
     # uvloop's socket object does not support `send`, so this creates another one for the same descriptor.
     connected = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)
     free_bytes = DIRECT_BYTES_MAX

@@ -1,20 +1,22 @@
-"""Stored slices have the same bytes as a read, even with a wrong index, and keep them when the log changes."""
+"""Stored slices have the same bytes as a read, even with a wrong index, and never get other bytes."""
 
 from __future__ import annotations
 
+import os
 import random
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 from support.log import batch
 from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import LogOnDisk
 
-from millstream.broker.log import LogConfig, ReadResult, StoredSlice
+from millstream.broker.log import LogConfig, LogManager, ReadResult, StoredSlice
 from millstream.broker.log.indexes import OFFSET_ENTRY
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import iterate_batches
-from millstream.wal import CorruptionError, StorageError
+from millstream.wal import CorruptionError, OsFilesystem, StorageError
 
 STORED_BYTES_MIN = 1000
 
@@ -157,12 +159,6 @@ def test_append_does_not_change_a_stored_slice() -> None:
     assert slice_.without(100).read() == before[100:]
 
 
-def _truncate(on_disk: LogOnDisk) -> None:
-    on_disk.log.truncate_to(3)
-    for _ in range(60):
-        on_disk.append(batch(bytes(170)))
-
-
 def _retain(on_disk: LogOnDisk) -> None:
     assert on_disk.log.apply_retention(NOW_MS + 10_000_000_000, on_disk.log.log_end_offset)
 
@@ -177,6 +173,10 @@ def _restart(on_disk: LogOnDisk) -> None:
         on_disk.append(batch(bytes(170)))
 
 
+def _delete(on_disk: LogOnDisk) -> None:
+    on_disk.logs.delete(on_disk.log)
+
+
 def of_three_segments(policy: str) -> LogOnDisk:
     on_disk = LogOnDisk(
         LogConfig(segment_bytes=6000, cleanup_policy=(policy,), min_cleanable_dirty_ratio=0.0, index_interval_bytes=500)
@@ -187,9 +187,9 @@ def of_three_segments(policy: str) -> LogOnDisk:
     return on_disk
 
 
-@pytest.mark.parametrize("change", [_truncate, _retain, _compact, _restart])
-def test_stored_slice_keeps_its_bytes_when_its_segment_changes(change: Callable[[LogOnDisk], None]) -> None:
-    """Another file may have the path, or the file may have other bytes at the position."""
+@pytest.mark.parametrize("change", [_retain, _compact, _restart, _delete])
+def test_stored_slice_keeps_its_bytes_when_its_segment_is_removed(change: Callable[[LogOnDisk], None]) -> None:
+    """Another file may have the path."""
     on_disk = of_three_segments("compact" if change is _compact else "delete")
     whole = stored(on_disk)
     before, rest = whole.read(), whole.without(300)
@@ -198,35 +198,44 @@ def test_stored_slice_keeps_its_bytes_when_its_segment_changes(change: Callable[
     assert rest.read() == whole.without(300).read() == before[300:]
 
 
-def test_stored_slice_stays_in_its_file_when_other_segments_change() -> None:
-    on_disk = of_three_segments("compact")
-    active = on_disk.log.active
-    slice_ = stored(on_disk, active.base_offset)
-    assert on_disk.compact(NOW_MS)
-    on_disk.disk.damage(active.log_path, 0, b"from the file")
-    assert slice_.read(13) == b"from the file"
-
-
-def test_retention_goes_on_when_a_stored_slice_cannot_be_read() -> None:
+def test_truncation_invalidates_only_the_slices_that_it_cuts() -> None:
     on_disk = of_three_segments("delete")
-    slice_ = stored(on_disk)
-    del on_disk.disk.content(slice_.path)[len(slice_) // 2 :]
-    _retain(on_disk)
-    for each in (slice_, slice_.without(300)):
-        with pytest.raises(StorageError, match="is shorter than"):
-            each.read(1)
-
-
-def test_stored_slice_is_invalid_when_the_log_is_deleted() -> None:
-    on_disk = filled()
-    whole = stored(on_disk)
-    rest = whole.without(300)
-    on_disk.logs.delete(on_disk.log)
-    for slice_ in (whole, rest, whole.without(300)):
+    early, cut, later = stored(on_disk, 0, 2000), stored(on_disk, 5, 3000), stored(on_disk, 50)
+    before = early.read(), later.read()
+    on_disk.log.truncate_to(10)
+    for _ in range(60):
+        on_disk.append(batch(bytes(170)))
+    assert (early.read(), later.read()) == before
+    for slice_ in (cut, cut.without(300)):
         with pytest.raises(StorageError):
             slice_.read()
         with pytest.raises(StorageError):
             slice_.descriptor()
+
+
+def test_removed_files_stay_open_within_the_limit_and_until_their_slices_are_sent(tmp_path: Path) -> None:
+    config = LogConfig(segment_bytes=6000, index_interval_bytes=500)
+    logs = LogManager(OsFilesystem(), str(tmp_path), config_of=lambda topic: config, open_files_max=4)
+    log = logs.get_or_create("t", b"t" * 16, 0)
+    for _ in range(60):
+        log.appender.append_as_leader(batch(bytes(170)), leader_epoch=0, now_ms=NOW_MS)
+        log.write_out()
+    offsets = [0, 1, log.segments[1].base_offset, log.segments[2].base_offset]
+    first, same_file, second, third = (
+        log.read(offset, max_bytes=5000, max_offset=60, stored_bytes_min=STORED_BYTES_MIN).stored for offset in offsets
+    )
+    before = [first.read(), same_file.read(), second.read()]
+    logs.delete(log)
+    assert [first.read(), same_file.read(), second.read()] == before
+    with pytest.raises(StorageError, match="deleted after the fetch was read"):
+        third.read()
+    descriptor = first.descriptor()
+    del first
+    assert same_file.descriptor() == descriptor
+    del same_file
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(descriptor)
+    logs.close()
 
 
 def test_stored_slice_reports_corruption_when_the_file_is_too_short() -> None:

@@ -250,6 +250,20 @@ def test_long_response_stays_in_its_file_while_the_client_does_not_read(
     assert max(sent_from_files) <= DIRECT_BYTES_MAX
 
 
+@pytest.mark.parametrize("new_loop", LOOPS)
+def test_long_response_is_complete_when_the_client_has_closed_its_own_direction(
+    log: PartitionLog, new_loop: Callable[[], asyncio.AbstractEventLoop]
+) -> None:
+    async def scenario(served: Served) -> None:
+        reader, writer = await served.connect()
+        writer.write(fetch(1, (0, 12 << 20)))
+        writer.write_eof()
+        assert await reader.read() == served.answer(1, (0, 12 << 20))
+        writer.close()
+
+    serve(log, scenario, new_loop)
+
+
 def test_connection_is_not_idle_while_its_client_reads_a_long_response(log: PartitionLog) -> None:
     async def scenario(served: Served) -> None:
         reader, writer, transport = await stall(served, fetch(1, *[(0, 12 << 20)] * 4))
@@ -370,25 +384,21 @@ def test_segment_file_is_reopened_when_the_open_files_limit_closed_it(logs: LogM
     serve(log, scenario)
 
 
-def _truncate(log: PartitionLog) -> None:
-    log.truncate_to(235)  # the socket does not have these records yet
-
-
-def _delete_by_age(log: PartitionLog) -> None:
+def _delete_by_age(logs: LogManager, log: PartitionLog) -> None:
     assert log.apply_retention(NOW_MS + 1_000_000_000, log.log_end_offset)
 
 
 @pytest.mark.parametrize("with_tls", [False, True], ids=["plain", "tls"])
-@pytest.mark.parametrize("change", [_truncate, _delete_by_age])
-def test_slow_client_receives_its_whole_response_when_the_log_drops_the_records(
-    log: PartitionLog, change: Callable[[PartitionLog], None], with_tls: bool
+@pytest.mark.parametrize("change", [LogManager.delete, _delete_by_age])
+def test_slow_client_receives_its_whole_response_when_the_records_are_deleted(
+    logs: LogManager, log: PartitionLog, change: Callable[[LogManager, PartitionLog], None], with_tls: bool
 ) -> None:
     reads = [(0, 12 << 20), (1, 12 << 20)]
 
     async def scenario(served: Served) -> None:
         wanted = served.answer(1, *reads)
         reader, writer, _ = await stall(served, fetch(1, *reads))
-        change(log)
+        change(logs, log)
         cast("Any", writer.transport).resume_reading()
         assert await reader.readexactly(len(wanted)) == wanted
         writer.close()
@@ -396,8 +406,17 @@ def test_slow_client_receives_its_whole_response_when_the_log_drops_the_records(
     serve(log, scenario, with_tls=with_tls)
 
 
+def _cut_from_outside(log: PartitionLog) -> None:
+    os.truncate(log.active.log_path, 1 << 19)
+
+
+def _truncate(log: PartitionLog) -> None:
+    log.truncate_to(5)
+
+
+@pytest.mark.parametrize("change", [_cut_from_outside, _truncate])
 def test_only_the_affected_connection_is_closed_when_records_disappear_before_they_are_sent(
-    log: PartitionLog, caplog: pytest.LogCaptureFixture
+    log: PartitionLog, change: Callable[[PartitionLog], None], caplog: pytest.LogCaptureFixture
 ) -> None:
     """The client may already have received the size of the response."""
 
@@ -408,7 +427,7 @@ def test_only_the_affected_connection_is_closed_when_records_disappear_before_th
         writer.write(fetch(1, (2, 1 << 20)))
         await until_held(served)
         whole = served.answer(1, (2, 1 << 20))
-        os.truncate(log.active.log_path, 1 << 19)
+        change(log)
         answer_held(served)
         got = await reader.read()
         assert len(got) < len(whole)
