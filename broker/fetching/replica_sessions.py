@@ -5,6 +5,9 @@ each partition notifies its sessions when its log grows, and the response is bui
 
 A fetch request is also an acknowledgement: everything below the fetch offset is durable on the follower. After a
 response about a partition, the session does not return it again until the follower has requested it again.
+
+Partitions take turns in the order in which they got records. While responses are full, every second one begins with
+the partitions for which the follower is in sync. Producers wait for those, and must not wait for a whole backlog.
 """
 
 from __future__ import annotations
@@ -156,6 +159,7 @@ class ReplicaSession:
         self._with_moved_offsets: dict[ReplicaTarget, None] = {}
         self._refused: list[tuple[bytes, PartitionData]] = []
         self._max_bytes = 0
+        self._in_sync_first = False
         self._waiting: ReplicaFetchWait | None = None
         self._answered_s = loop.time()
 
@@ -240,10 +244,25 @@ class ReplicaSession:
         refused, self._refused = self._refused, []
         for topic_id, refusal in refused:
             _add(response, topics, topic_id, refusal)
+        targets = [*self._with_records, *self._with_moved_offsets]
+        if self._in_sync_first:
+            targets.sort(key=self._is_catching_up)
+        is_full = self._read(targets, response, topics)
+        self._in_sync_first = is_full and not self._in_sync_first
+        return response
+
+    def _is_catching_up(self, target: ReplicaTarget) -> bool:
+        leading = target.partition.leading
+        return leading is not None and self.follower.node_id not in leading.isr
+
+    def _read(
+        self, targets: list[ReplicaTarget], response: FetchResponse, topics: dict[bytes, FetchableTopicResponse]
+    ) -> bool:
+        """Add the partitions to the response. Returns True if some of them have to wait for the next one."""
         remaining = self._max_bytes
-        for target in [*self._with_records, *self._with_moved_offsets]:
+        for target in targets:
             if remaining <= 0:
-                return response
+                return True
             if target.awaits_request:
                 self._unqueue(target)
                 continue
@@ -255,14 +274,15 @@ class ReplicaSession:
                     sent(self._throttle, target.partition, len(data.records))
                 _add(response, topics, target.key[0], data)
             if target.has_unsent_records and not must_wait and not is_first:
-                # Its next batch does not fit. It keeps its place, so the next response begins with it.
+                # Its next batch exceeds the rest of the response, or the limit of a partition. Only the first batch of
+                # a response may do that, so the partition keeps its place.
                 self._with_records[target] = None
-                return response
+                return True
             self._unqueue(target)
             if must_wait and not target.awaits_request:
                 # The partition's records are held back for now. The next request reads them.
                 self._with_records[target] = None
-        return response
+        return False
 
     def _unqueue(self, target: ReplicaTarget) -> None:
         self._with_records.pop(target, None)

@@ -120,7 +120,7 @@ class Disk:
     def hold(self, path: str) -> HeldFile | None:
         """Keep the file open until nothing refers to the result. Held files may take half of the limit of open files.
 
-        Returns None if they do, or if the file cannot be opened."""
+        Returns None if that half is used up, or if the file cannot be opened."""
         if len(self._held) >= self._limit // 2:
             return None
         self.forget(path)

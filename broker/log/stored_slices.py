@@ -103,5 +103,5 @@ class StoredSlice:
     def _disk(self) -> LogDisk:
         disk = self._slices.disk
         if self.is_lost or disk.is_closed:
-            raise StorageError(f"{self.path} was truncated, compacted or deleted after the fetch was read")
+            raise StorageError(f"{self.path} was truncated meanwhile, or it was removed and could not be kept open")
         return disk

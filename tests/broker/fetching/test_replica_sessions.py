@@ -126,41 +126,79 @@ def test_fetch_returns_after_one_append_when_nothing_follows() -> None:
     run_with_leader(scenario)
 
 
-@pytest.mark.parametrize("seed", range(20))
-def test_follower_receives_all_records_when_they_need_many_responses(seed: int) -> None:
-    """Nothing more is appended. Batches may exceed the rest of a response, or the limit of their partition."""
-    chance = random.Random(seed)
-    max_bytes, partition_max_bytes = chance.randrange(8000) if seed else 0, chance.randrange(3000)
+class Backlog:
+    """Partitions with batches of the given sizes, and a follower that fetches them from the start."""
 
-    async def scenario() -> None:
+    def __init__(self, sizes: list[list[int]], *, in_sync: set[int], max_bytes: int, partition_max_bytes: int) -> None:
         loop = asyncio.get_running_loop()
         logs = LogManager(SimulatedFilesystem(seed=1), "data")
         logs.load_all()
         host = StandaloneHost(PageCache(loop=loop), lambda partition: None)
-        partitions = [Partition(logs.get_or_create("orders", TOPIC_ID, index), host) for index in range(12)]
-        for index, partition in enumerate(partitions):
-            partition.lead(PartitionImage(index, (NODE_ID, FOLLOWER), (NODE_ID,), leader=NODE_ID, leader_epoch=1))
-            for _ in range(chance.randrange(10)):
-                partition.append(batch(bytes(chance.randrange(2000))), now_ms=NOW_MS)
-            partition.write_out()
-        sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop)
-        stored = [0] * len(partitions)
-        # As a follower does, each request names only the partitions whose offsets have changed.
-        changed, epoch = list(range(len(partitions))), 0
-        while changed:
-            wanted = [
-                FetchPartition(partition=index, fetch_offset=stored[index], partition_max_bytes=partition_max_bytes)
-                for index in changed
-            ]
-            topics = [FetchTopic(topic_id=TOPIC_ID, partitions=wanted)]
-            request = FetchRequest(max_wait_ms=0, max_bytes=max_bytes, session_id=7, session_epoch=epoch, topics=topics)
-            session = sessions.open(request, Follower(FOLLOWER, 1), "fetcher")
-            response = session.fetch(request, lambda topic_id, index: partitions[index])
-            assert isinstance(response, FetchResponse)
-            found = [data for topic in response.responses for data in topic.partitions if data.records]
-            for data in found:
-                stored[data.partition_index] += len(list(iterate_batches(data.records)))
-            changed, epoch = [data.partition_index for data in found], epoch + 1
-        assert stored == [partition.log.log_end_offset for partition in partitions]
+        self.partitions = [
+            Partition(logs.get_or_create("orders", TOPIC_ID, index), host) for index in range(len(sizes))
+        ]
+        for index, partition in enumerate(self.partitions):
+            isr = (NODE_ID, FOLLOWER) if index in in_sync else (NODE_ID,)
+            partition.lead(PartitionImage(index, (NODE_ID, FOLLOWER), isr, leader=NODE_ID, leader_epoch=1))
+            for size in sizes[index]:
+                self.append(index, size)
+        self.stored = [0] * len(sizes)
+        self._sessions = ReplicaSessions(choose_id=lambda: 7, loop=loop)
+        self._max_bytes, self._partition_max_bytes = max_bytes, partition_max_bytes
+        self._changed, self._epoch = list(range(len(sizes))), 0
+
+    def append(self, index: int, size: int) -> None:
+        self.partitions[index].append(batch(bytes(size)), now_ms=NOW_MS)
+        self.partitions[index].write_out()
+
+    def fetch(self) -> list[int]:
+        """Returns the partitions that had records. As a follower does, it names only those whose offsets changed."""
+        wanted = [
+            FetchPartition(
+                partition=index, fetch_offset=self.stored[index], partition_max_bytes=self._partition_max_bytes
+            )
+            for index in self._changed
+        ]
+        topics = [FetchTopic(topic_id=TOPIC_ID, partitions=wanted)]
+        request = FetchRequest(
+            max_wait_ms=0, max_bytes=self._max_bytes, session_id=7, session_epoch=self._epoch, topics=topics
+        )
+        session = self._sessions.open(request, Follower(FOLLOWER, 1), "fetcher")
+        response = session.fetch(request, lambda topic_id, index: self.partitions[index])
+        assert isinstance(response, FetchResponse)
+        found = [data for topic in response.responses for data in topic.partitions if data.records]
+        for data in found:
+            self.stored[data.partition_index] += len(list(iterate_batches(data.records)))
+        self._changed = [data.partition_index for data in found]
+        self._epoch += 1
+        return self._changed
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_follower_receives_all_records_when_they_need_many_responses(seed: int) -> None:
+    """Nothing more is appended. Batches may exceed the rest of a response, or the limit of their partition."""
+    chance = random.Random(seed)
+    sizes = [[chance.randrange(2000) for _ in range(chance.randrange(10))] for _ in range(12)]
+
+    async def scenario() -> None:
+        backlog = Backlog(
+            sizes,
+            in_sync=set(chance.sample(range(12), 4)),
+            max_bytes=chance.randrange(8000) if seed else 0,
+            partition_max_bytes=chance.randrange(3000),
+        )
+        while backlog.fetch():
+            pass
+        assert backlog.stored == [len(batches) for batches in sizes]
+
+    asyncio.run(scenario())
+
+
+def test_partition_in_sync_and_a_backlog_of_large_batches_take_turns() -> None:
+    async def scenario() -> None:
+        backlog = Backlog([*[[2000]] * 20, []], in_sync={20}, max_bytes=5000, partition_max_bytes=1000)
+        for turn in range(20):
+            backlog.append(20, 10)
+            assert {*backlog.fetch(), *backlog.fetch()} == {turn, 20}
 
     asyncio.run(scenario())

@@ -227,7 +227,7 @@ def test_removed_files_stay_open_within_the_limit_and_until_their_slices_are_sen
     before = [first.read(), same_file.read(), second.read()]
     logs.delete(log)
     assert [first.read(), same_file.read(), second.read()] == before
-    with pytest.raises(StorageError, match="deleted after the fetch was read"):
+    with pytest.raises(StorageError, match="could not be kept open"):
         third.read()
     descriptor = first.descriptor()
     del first
