@@ -44,7 +44,7 @@ STORED_BYTES_MIN = 512 * 1024
 # A smaller minimum applies once a response has `LONG_RESPONSE_BYTES`, so that a long response needs little memory.
 LONG_RESPONSE_BYTES = 1024 * 1024
 LONG_RESPONSE_STORED_BYTES_MIN = 64 * 1024
-assert LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder passes on only long records unchanged"
+assert STORED_BYTES_MIN >= LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder copies shorter records"
 # From this version on, a batch above the size limit is returned anyway, so that the consumer can make progress
 # (KIP-74).
 AT_LEAST_ONE_BATCH_MIN_VERSION = 3

@@ -159,6 +159,7 @@ class ReplicaSession:
         self._with_moved_offsets: dict[ReplicaTarget, None] = {}
         self._refused: list[tuple[bytes, PartitionData]] = []
         self._max_bytes = 0
+        # Whether the next response begins with the partitions for which the follower is in sync.
         self._in_sync_first = False
         self._waiting: ReplicaFetchWait | None = None
         self._answered_s = loop.time()
@@ -399,7 +400,7 @@ class ReplicaSessions:
         return session
 
 
-# Leader side of the replication throttle: which followers must wait for their records.
+# The leader's side of the replication throttle. It delays the records of followers that are not in sync.
 
 
 class Throttle(Protocol):

@@ -99,8 +99,7 @@ class Disk:
         if file is not None:
             self._files.move_to_end(path)
             return file
-        while len(self._files) + len(self._held) >= self._limit:
-            self._close_least_recently_used()
+        self._free_a_descriptor()
         try:
             file = self.filesystem.open(path, create=create)
         except OSError as error:
@@ -114,6 +113,11 @@ class Disk:
         self._files_in.setdefault(parent_of(path), set()).add(path)
         return file
 
+    def _free_a_descriptor(self) -> None:
+        """Close files until one more can be opened within the limit."""
+        while len(self._files) + len(self._held) >= self._limit:
+            self._close_least_recently_used()
+
     def _close_least_recently_used(self) -> None:
         self.forget(next(iter(self._files)))
 
@@ -124,8 +128,7 @@ class Disk:
         if len(self._held) >= self._limit // 2:
             return None
         self.forget(path)
-        while len(self._files) + len(self._held) >= self._limit:
-            self._close_least_recently_used()
+        self._free_a_descriptor()
         try:
             file = self.filesystem.open(path)
         except OSError:

@@ -44,7 +44,7 @@ class ReadPositions:
         _keep(self._ends, offset, (segment, position), POSITIONS_KEPT)
 
     def clear(self) -> None:
-        """A truncation, compaction or deletion may have invalidated the positions."""
+        """Forget all positions. Call it after a truncation, compaction or deletion."""
         self._ends.clear()
         self._used.clear()
 
@@ -191,7 +191,7 @@ class LogSegments(Sequence[Segment]):
     # --- removing --------------------------------------------------------------------------------------------------
 
     def release_files(self, segments: Iterable[Segment]) -> None:
-        """Call this before their files are removed or replaced: responses may still need their records."""
+        """Call this before the files of `segments` are removed or replaced. Unsent responses keep them open."""
         self.stored_slices.before_removal({segment.log_path for segment in segments})
 
     def truncation_point(self, offset: int) -> TruncationPoint:

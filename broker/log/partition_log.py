@@ -369,7 +369,7 @@ class PartitionLog:
     def apply_retention(self, now_ms: int, high_watermark: int, copied_end_offset: int | None = None) -> int:
         """Delete segments below the high watermark by time, size and log start offset. Returns their number.
 
-        `copied_end_offset`: see `expired_segments`."""
+        `copied_end_offset` is the end of the records that tiered storage has copied, or None if it is off."""
         if copied_end_offset is not None and must_be_copied(self.active, self.config, now_ms):
             self.roll()  # only closed segments are copied
         if now_ms > self.appender.roll_timestamp and self.active.size_bytes and self.active.max_timestamp < 0:

@@ -57,7 +57,7 @@ class StoredSlices:
                 stored.is_lost = True
 
     def _read_by_path(self) -> list[StoredSlice]:
-        """The slices whose path still names their file."""
+        """The valid slices that do not hold their file open."""
         return [stored for stored in self._unsent or () if stored.held is None and not stored.is_lost]
 
 

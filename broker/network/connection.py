@@ -86,15 +86,15 @@ class Connection(asyncio.Protocol):
         self.quotas = dispatcher.quotas
         # The encoded client id of the session. The fast path compares it with that of each request.
         self.encoded_client_id = _NULL_CLIENT_ID
-        # Whether data arrived or a long response went on since the last check for idle connections, and when a check
-        # last found that.
+        # A connection is active when it receives data, or sends a part of a long response. The check for idle
+        # connections clears the flag and records the time.
         self.is_active = True
         self._last_active_ms = 0
         self._transport: asyncio.Transport | None = None
         # After `close`: the transport, until the client has read the last responses.
         self._closing: asyncio.Transport | None = None
         # The pieces of a partially received frame. They are joined once, when the frame is complete. A large frame has
-        # one piece: a buffer for the whole frame, which counts as received in full.
+        # one buffer of its full size instead. All of it counts towards the memory limit at once.
         self._partial: list[bytes | bytearray] = []
         self._partial_bytes = 0
         self._partial_bytes_wanted = 4
@@ -108,11 +108,11 @@ class Connection(asyncio.Protocol):
         self._long_work: set[asyncio.Future[Any]] = set()
         self._reading_paused = False
         self._client_reads = True
-        # While muted: the timer that ends it.
+        # The timer that unmutes this connection. None if it is not muted.
         self._unmuting: asyncio.TimerHandle | None = None
         self._flush_scheduled = False
         self._is_encrypted = False
-        # The rest of the responses that are being sent. Meanwhile, no request starts (`_client_reads`).
+        # The parts of long responses that the transport has not received yet. No request starts until they are sent.
         self._unsent: Sequence[Piece] = ()
         self._draining = False
         self._reads_no_more = False
@@ -449,7 +449,7 @@ class Connection(asyncio.Protocol):
         if bool(self._unsent) != is_continued and not self._is_encrypted:
             # `sendfile` can continue only when the transport has sent everything.
             transport.set_write_buffer_limits(high=0 if self._unsent else UNREAD_BYTES_MAX)
-        # Otherwise the transport has paused this connection, and will resume it.
+        # If `_client_reads` is false, the transport has paused this connection and will call `resume_writing`.
         if self._unsent and self._client_reads:
             self.pause_writing()
             asyncio.get_running_loop().call_soon(self._go_on)

@@ -45,9 +45,9 @@ Piece = bytes | bytearray | memoryview | StoredPiece
 
 # Bytes that are encrypted before other clients are served. This takes about half a millisecond.
 ENCRYPTED_BYTES_MAX = 512 * 1024
-# Bytes that are sent with `sendfile` before other clients are served.
+# A connection sends at most this many bytes with `sendfile` in one iteration of the event loop.
 DIRECT_BYTES_MAX = 2 * 1024 * 1024
-# Bytes that the transport gets while `sendfile` is not possible.
+# While the socket is full, at most this many bytes are read into memory and passed to the transport.
 BUFFERED_BYTES_MAX = 64 * 1024
 
 _IN_MEMORY = (bytes, bytearray, memoryview)

@@ -1,4 +1,4 @@
-"""The share partitions of this broker: those of the partitions that it leads, as far as groups read from them."""
+"""The share partitions of this broker. There is one for each share group and partition that it reads from here."""
 
 from __future__ import annotations
 

@@ -28,13 +28,12 @@ from laboratory.noise import NOISY_CORES
 from laboratory.scenario import MORE_IS_BETTER, OURS, QUICK_KILLS, SIDES, UNITS, Bar, Scenario
 from laboratory.servers import UnderTest, free_threaded_python
 from laboratory.time_limit import time_limit
-from laboratory.warm_up import INTERPRETER_WARMUP_S, LIMIT_S
+from laboratory.warm_up import INTERPRETER_WARMUP_S
 from millstream.broker.bench.cluster import BenchError
 
 # One run of a scenario on one side may take so many times as long as expected, and this number of seconds more.
-# That includes the longest warm-up: three JVMs on two cores may need all of it.
 RUN_LIMIT_FACTOR = 3
-RUN_LIMIT_MORE_S = 60.0 + LIMIT_S
+RUN_LIMIT_MORE_S = 60.0
 
 # Typical durations: "ours" is Millstream, "peer" is Kafka.
 _START_S = {"ours": 1.0, "peer": 6.0}  # preparation, start and stop

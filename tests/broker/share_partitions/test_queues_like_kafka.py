@@ -93,7 +93,7 @@ class Jobs:
         return taken
 
     def letters(self, count: int, partition: int = 0) -> list[Letter]:
-        """Waits until a partition of the queue has so many dead letters."""
+        """Waits until a partition of the queue has `count` dead letters."""
         while len(records := records_of(self.leader.fetch(self.queue, 0, partition=partition).records or b"")) < count:
             pass
         return [self._letter(each) for each in records]

@@ -123,7 +123,6 @@ def test_share_partition_is_closed_when_its_group_was_deleted_and_created_again(
 
 
 def test_no_batch_is_returned_twice_when_its_first_records_were_released_often(world: LeaderWorld) -> None:
-    """Before the fix, a member got the other records twice in one response."""
     partition = world.lead()
     world.append(partition)
     assert world.initialize() is ErrorCode.NONE
@@ -142,7 +141,6 @@ def test_no_batch_is_returned_twice_when_its_first_records_were_released_often(w
 
 
 def test_no_batch_is_returned_twice_when_some_of_its_records_were_released_often(world: LeaderWorld) -> None:
-    """Before the fix, a member got such records twice in one response."""
     partition = world.lead()
     world.append(partition)
     assert world.initialize() is ErrorCode.NONE
