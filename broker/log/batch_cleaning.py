@@ -13,6 +13,9 @@ A batch without records is kept in two cases. If it is the last batch of its pro
 sequence number. If it is the last batch of its new segment, it preserves the segment's end offset: recovery detects a
 missing segment by a gap between two segments.
 
+A tombstone is only removed if it is in the `OffsetMap`. So the same compaction removes all older records of its key,
+whatever earlier compactions have left.
+
 The base offset and last offset of a kept batch never change, so records keep their offsets.
 
 Tombstones and markers also stay while a replica is not in sync. It may still have the deleted records, or those of
@@ -28,6 +31,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 
 from millstream.broker.log.indexes import AbortedTransaction
+from millstream.broker.log.log_config import LONG_MAX
 from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
 from millstream.protocol.records import (
     BatchHeader,
@@ -62,6 +66,12 @@ class CleaningRules:
     end_offset: int
     is_replicated: bool
 
+    @property
+    def new_horizon_ms(self) -> int | None:
+        """None if `delete.retention.ms` is so long that a timestamp cannot hold its end."""
+        horizon_ms = self.now_ms + self.delete_retention_ms
+        return horizon_ms if horizon_ms < LONG_MAX else None
+
     def is_past_horizon(self, header: BatchHeader) -> bool:
         """Whether the tombstones or the marker of a batch may be removed."""
         return self.is_replicated and header.has_delete_horizon and self.expiry_ms >= header.base_timestamp
@@ -73,8 +83,6 @@ def clean_batch(
     """Returns the cleaned batch, `batch` itself if nothing changes, or None if the batch is dropped."""
     if not header.record_count:
         # An earlier compaction removed the records. The same two reasons decide whether the batch is still needed.
-        if header.is_control:
-            transactions.is_marker_obsolete(header, ControlType.UNKNOWN)
         return batch if _is_needed(header, rules) else None
     if header.is_control:
         return _clean_marker(batch, header, rules, transactions)
@@ -87,15 +95,16 @@ def clean_batch(
         record
         for record in records
         if record.key is not None
-        and record.offset >= latest(record.key)
-        and (record.value is not None or tombstones_stay)
+        and record.offset >= (latest_offset := latest(record.key))
+        and (record.value is not None or tombstones_stay or record.offset != latest_offset)
     ]
     if not kept:
         return _without_records(header, rules)
-    horizon_ms = header.base_timestamp if header.has_delete_horizon else None
-    if horizon_ms is None and any(record.value is None for record in kept):
-        horizon_ms = rules.now_ms + rules.delete_retention_ms
-    elif len(kept) == len(records):
+    old_horizon_ms = header.base_timestamp if header.has_delete_horizon else None
+    horizon_ms = None
+    if any(record.value is None for record in kept):
+        horizon_ms = rules.new_horizon_ms if old_horizon_ms is None else old_horizon_ms
+    if len(kept) == len(records) and horizon_ms == old_horizon_ms:
         return batch
     return _rebuild(header, kept, horizon_ms)
 
@@ -107,8 +116,10 @@ def _clean_marker(
         return batch
     if header.has_delete_horizon:
         return _without_records(header, rules) if rules.is_past_horizon(header) else batch
+    if rules.new_horizon_ms is None:
+        return batch
     records = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-    return _rebuild(header, records, rules.now_ms + rules.delete_retention_ms)
+    return _rebuild(header, records, rules.new_horizon_ms)
 
 
 def _without_records(header: BatchHeader, rules: CleaningRules) -> bytes | None:
@@ -147,13 +158,12 @@ def _rebuild(header: BatchHeader, records: list[Record], horizon_ms: int | None)
 class OffsetMap:
     """Maps each key to the offset of its latest record, for the part of a log that is not compacted yet.
 
-    Has a memory limit. When `is_full`, the compaction cleans only the mapped part and leaves the rest to the next
-    one."""
+    Also has the tombstones that are past their horizon. The caller keeps to the memory limit, see `entries_max`."""
 
-    __slots__ = ("_entries_max", "_offsets")
+    __slots__ = ("_offsets", "entries_max")
 
     def __init__(self, memory_bytes: int = MEMORY_BYTES_DEFAULT) -> None:
-        self._entries_max = max(1, memory_bytes // BYTES_PER_ENTRY)
+        self.entries_max = max(1, memory_bytes // BYTES_PER_ENTRY)
         self._offsets: dict[bytes, int] = {}
 
     def put(self, key: bytes, offset: int) -> None:
@@ -166,20 +176,8 @@ class OffsetMap:
             key if len(key) < DIGEST_BYTES else blake2b(key, digest_size=DIGEST_BYTES).digest(), -1
         )
 
-    @property
-    def is_full(self) -> bool:
-        return len(self._offsets) >= self._entries_max
-
     def __len__(self) -> int:
         return len(self._offsets)
-
-
-class _Aborted:
-    __slots__ = ("data_seen", "entry")
-
-    def __init__(self, entry: AbortedTransaction) -> None:
-        self.entry = entry
-        self.data_seen = False
 
 
 class CleanedTransactions:
@@ -189,48 +187,48 @@ class CleanedTransactions:
     aborted transaction also the index entry. A marker may therefore only be dropped after a complete compaction that
     found none of its data.
 
-    `aborted` has the entries of the transaction indexes. Call the methods for data batches and markers in offset
-    order."""
+    `aborted` has the entries of the transaction indexes. Call the methods in offset order. `is_aborted` depends only on
+    the offsets of the entries, so it is also right for a caller that skips batches."""
 
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         self._upcoming = deque(sorted(aborted, key=lambda entry: entry.first_offset))
-        self._aborted: dict[int, _Aborted] = {}
-        self._committed: set[int] = set()
+        # By producer id: the last aborted transaction that has begun. It may have ended.
+        self._aborted: dict[int, AbortedTransaction] = {}
+        # Producers with transactional records since their last marker.
+        self._with_data: set[int] = set()
         self._still_indexed: list[AbortedTransaction] = []
 
     def is_aborted(self, header: BatchHeader) -> bool:
         """Returns whether this data batch belongs to an aborted transaction and is dropped."""
-        self._advance_to(header.last_offset)
         if not header.is_transactional:
             return False
-        aborted = self._aborted.get(header.producer_id)
-        if aborted is not None:
-            aborted.data_seen = True
-            return True
-        self._committed.add(header.producer_id)
-        return False
+        self._with_data.add(header.producer_id)
+        return self._aborted_at(header) is not None
 
     def is_marker_obsolete(self, header: BatchHeader, control_type: ControlType) -> bool:
         """Returns whether this marker's transaction has no data left."""
-        self._advance_to(header.last_offset)
-        if control_type is ControlType.ABORT:
-            aborted = self._aborted.pop(header.producer_id, None)
-            if aborted is None or not aborted.data_seen:
-                return True
-            self._still_indexed.append(aborted.entry)
+        if control_type not in (ControlType.ABORT, ControlType.COMMIT):
             return False
-        if control_type is ControlType.COMMIT:
-            had_data = header.producer_id in self._committed
-            self._committed.discard(header.producer_id)
-            return not had_data
+        if header.producer_id not in self._with_data:
+            return True
+        self._with_data.remove(header.producer_id)
+        self.keep_marker(header)
         return False
+
+    def keep_marker(self, header: BatchHeader) -> None:
+        """This control batch stays. If it aborts a transaction, the index entry stays, too."""
+        entry = self._aborted_at(header)
+        if entry is not None and entry.last_offset == header.last_offset:
+            self._still_indexed.append(entry)
 
     def take_indexed(self) -> list[AbortedTransaction]:
         """Returns the entries that the transaction index of the cleaned segments must keep, since the previous call."""
         taken, self._still_indexed = self._still_indexed, []
         return taken
 
-    def _advance_to(self, offset: int) -> None:
-        while self._upcoming and self._upcoming[0].first_offset <= offset:
-            entry = self._upcoming.popleft()
-            self._aborted[entry.producer_id] = _Aborted(entry)
+    def _aborted_at(self, header: BatchHeader) -> AbortedTransaction | None:
+        while self._upcoming and self._upcoming[0].first_offset <= header.last_offset:
+            begun = self._upcoming.popleft()
+            self._aborted[begun.producer_id] = begun
+        entry = self._aborted.get(header.producer_id)
+        return entry if entry is not None and header.base_offset <= entry.last_offset else None

@@ -272,11 +272,14 @@ class CheckpointFiles:
 
         If the log start offset stayed above the truncation, records appended below it later would count as deleted. The
         recovery point is written first: a recovery point above the log start offset states that all segments from there
-        on exist, but the truncation may remove them."""
+        on exist, but the truncation may remove them.
+
+        The records that replace the truncated ones are not compacted yet, so the cleaner's offset is lowered, too."""
         key = (log.topic, log.partition)
         with self.lock:
             if log.is_closed:
                 return  # the files describe the partition that replaced it
+            self._lower(disk, CLEANER_OFFSETS, self.cleaned_until, key, recovery_point)
             self._lower(disk, RECOVERY_POINTS, self.recovery_points, key, recovery_point)
             self._lower(disk, LOG_START_OFFSETS, self.log_starts, key, log_start)
 

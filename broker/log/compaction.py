@@ -7,7 +7,12 @@ After a crash at any point, either the old or the new segments are complete; see
 compacted log changes nothing.
 
 Compaction stops before the first segment that is active, not completely below the high watermark, not yet checkpointed,
-younger than `min.compaction.lag.ms`, or part of an open transaction.
+younger than `min.compaction.lag.ms`, or part of a transaction that is open or whose marker is not below the high
+watermark.
+
+It also stops before the first batch whose keys may not fit into `log.cleaner.dedupe.buffer.size`. The rest of that
+segment is copied unchanged, and the next compaction continues there. The first dirty batch is always taken, so that
+every compaction makes progress.
 """
 
 from __future__ import annotations
@@ -40,7 +45,8 @@ from millstream.broker.log.segment import (
     verified_batches,
 )
 from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
-from millstream.protocol.records import BatchHeader, read_records
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.records import BatchHeader, Record, read_records
 from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
@@ -59,6 +65,7 @@ class Cleanable:
     clean_bytes: int
     dirty_bytes: int
     is_overdue: bool  # a record is uncompacted for longer than max.compaction.lag.ms
+    is_unfinished: bool = False  # the last compaction stopped early, because its memory was used up
 
     @property
     def dirty_ratio(self) -> float:
@@ -67,7 +74,7 @@ class Cleanable:
     @property
     def is_due(self) -> bool:
         ratio_reached = self.dirty_ratio >= self.log.config.min_cleanable_dirty_ratio
-        return self.dirty_bytes > 0 and (ratio_reached or self.is_overdue)
+        return self.dirty_bytes > 0 and (ratio_reached or self.is_overdue or self.is_unfinished)
 
 
 def cleanable(
@@ -76,7 +83,7 @@ def cleanable(
     """`first_dirty_offset` is the end of the last compaction. Segments after `synced_end_offset` cannot be cleaned."""
     first_dirty_offset = max(first_dirty_offset, log.segments[0].base_offset)
     limit = min(high_watermark, synced_end_offset, log.active.base_offset)
-    unstable = log.producer_states.first_ongoing_offset
+    unstable = log.producer_states.first_unstable_offset(high_watermark)
     if unstable is not None:
         limit = min(limit, unstable)
     clean_bytes = dirty_bytes = 0
@@ -92,9 +99,18 @@ def cleanable(
         if segment_end <= first_dirty_offset:
             clean_bytes += segment.size_bytes
             continue
+        overdue_ms = now_ms - config.max_compaction_lag_ms
+        if not overdue and overdue_ms > 0:
+            overdue = segment.age_timestamp < overdue_ms or (not dirty_bytes and _begins_before(segment, overdue_ms))
         dirty_bytes += segment.size_bytes
-        overdue = overdue or (segment.age_timestamp < now_ms - config.max_compaction_lag_ms)
     return Cleanable(log, min(first_dirty_offset, end_offset), end_offset, clean_bytes, dirty_bytes, overdue)
+
+
+def _begins_before(segment: Segment, timestamp: int) -> bool:
+    with suppress(StorageError):  # the compaction reports it
+        for _, header in segment.scan():
+            return 0 <= header.max_timestamp < timestamp
+    return False
 
 
 @dataclass(slots=True)
@@ -118,7 +134,8 @@ class Compaction:
     def __init__(self, work: Cleanable, now_ms: int, expiry_ms: int, memory_bytes: int, is_replicated: bool) -> None:
         log = work.log
         self.log = log
-        self.end_offset = work.end_offset
+        # End of the cleaned records. `run` lowers it if the memory is used up.
+        self.end_offset = self.planned_end_offset = work.end_offset
         self.result = CompactionResult()
         self._first_dirty_offset = work.first_dirty_offset
         self._now_ms = now_ms
@@ -126,6 +143,8 @@ class Compaction:
         self._memory_bytes = memory_bytes
         self._is_replicated = is_replicated
         self._segments = [s for s in log.segments[:-1] if s.base_offset < work.end_offset]
+        self._segment_ends = [log.segment_end_offset(index) for index in range(len(self._segments))]
+        self._truncations = log.segments.truncations
         self._config = log.config
         self._aborted = log.aborted_transactions(log.segments[0].base_offset, work.end_offset)
         self._last_offsets = {
@@ -146,9 +165,8 @@ class Compaction:
                 for block in self._idle_producers
                 for stored in block.stored()
             }
-            offsets = self._map_offsets(disk)
             rules = CleaningRules(
-                offsets,
+                OffsetMap(self._memory_bytes),
                 self._now_ms,
                 self._expiry_ms,
                 self._config.delete_retention_ms,
@@ -156,48 +174,64 @@ class Compaction:
                 self.end_offset,
                 self._is_replicated,
             )
+            self._map_offsets(disk, rules)
             transactions = CleanedTransactions(self._aborted)
             for segments, end_offset in self._grouped():
                 group = _Group(segments)
                 self._groups.append(group)
                 self._clean(disk, group, replace(rules, end_offset=end_offset), transactions)
             disk.sync_directory(self.log.directory)
-        except StorageError:
+        except (StorageError, KafkaError) as error:
             with suppress(StorageError):  # the next start or compaction removes them
                 self._discard(disk)
+            if isinstance(error, KafkaError):
+                raise CorruptionError(f"{self.log} has a batch with unreadable records: {error.message}") from error
             raise
         finally:
             disk.close()
 
-    def _map_offsets(self, disk: Disk) -> OffsetMap:
-        """Returns the offset of the latest record of each dirty key. Stops at a segment's end when the memory is used
-        up."""
-        offsets = OffsetMap(self._memory_bytes)
+    def _map_offsets(self, disk: Disk, rules: CleaningRules) -> None:
+        """Fill `rules.offsets` with the latest record of each dirty key, as far as the memory allows."""
+        offsets = rules.offsets
         transactions = CleanedTransactions(self._aborted)
-        for index, segment in enumerate(self._segments):
-            end = self._segments[index + 1].base_offset if index + 1 < len(self._segments) else self.end_offset
-            if end <= self._first_dirty_offset:
-                continue
-            for _, batch, header in _batches(disk, segment):
+        has_progress = False
+        for segment in self._segments:
+            dirty_position = self._map_expired_tombstones(disk, segment, rules, transactions)
+            for batch, header in _batches(disk, segment, dirty_position, segment.size_bytes):
                 if header.is_control or not header.record_count or transactions.is_aborted(header):
                     continue
-                for record in read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX):
+                if has_progress and len(offsets) + header.record_count > offsets.entries_max:
+                    self.end_offset = header.base_offset
+                    self._segments = [each for each in self._segments if each.base_offset < self.end_offset]
+                    return
+                has_progress = True
+                for record in _records(batch, header):
                     if record.key is not None:
                         offsets.put(record.key, record.offset)
-            if offsets.is_full and end < self.end_offset:
-                # The next compaction does the rest. Only complete segments are mapped, so one segment may exceed the
-                # memory.
-                self.end_offset = end
-                del self._segments[index + 1 :]
-                break
-        return offsets
+
+    def _map_expired_tombstones(
+        self, disk: Disk, segment: Segment, rules: CleaningRules, transactions: CleanedTransactions
+    ) -> int:
+        """Map the tombstones that may be removed from the clean part of `segment`. Returns where this part ends.
+
+        They get half of the memory. The others stay until a later compaction."""
+        offsets = rules.offsets
+        for position, header in scan_headers(disk, segment.log_path, 0, segment.size_bytes):
+            if header.next_offset > self._first_dirty_offset:
+                return position
+            is_wanted = rules.is_past_horizon(header) and header.record_count and not header.is_control
+            if is_wanted and len(offsets) * 2 < offsets.entries_max and not transactions.is_aborted(header):
+                [(batch, _)] = _batches(disk, segment, position, position + header.size_bytes)
+                for record in _records(batch, header):
+                    if record.key is not None and record.value is None:
+                        offsets.put(record.key, record.offset)
+        return segment.size_bytes
 
     def _grouped(self) -> Iterator[tuple[list[Segment], int]]:
         """Yields neighbouring segments that fit into one segment by size and relative offset, with their end offset."""
         group: list[Segment] = []
         size = 0
-        for index, segment in enumerate(self._segments):
-            end = self._segments[index + 1].base_offset if index + 1 < len(self._segments) else self.end_offset
+        for segment, end in zip(self._segments, self._segment_ends, strict=False):
             fits = (
                 size + segment.size_bytes <= self._config.segment_bytes
                 and group
@@ -209,7 +243,7 @@ class Compaction:
             group.append(segment)
             size += segment.size_bytes
         if group:
-            yield group, self.end_offset
+            yield group, self._segment_ends[len(self._segments) - 1]
 
     def _clean(self, disk: Disk, group: _Group, rules: CleaningRules, transactions: CleanedTransactions) -> None:
         stem = group.segments[0].stem
@@ -222,8 +256,12 @@ class Compaction:
         group.changed = len(group.segments) > 1
         for segment in group.segments:
             self.result.bytes_before += segment.size_bytes
-            for _, batch, header in _batches(disk, segment):
-                cleaned = clean_batch(batch, header, rules, transactions)
+            for batch, header in _batches(disk, segment, 0, segment.size_bytes):
+                cleaned: Buffer | None = batch
+                if header.base_offset < self.end_offset:
+                    cleaned = clean_batch(batch, header, rules, transactions)
+                elif header.is_control:
+                    transactions.keep_marker(header)
                 group.changed |= cleaned is not batch
                 if cleaned is not None:
                     # Copied, because the next read replaces the chunk.
@@ -255,11 +293,16 @@ class Compaction:
 
     # --- event loop ------------------------------------------------------------------------------------------------
 
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the log was truncated, or its segments were deleted or replaced, since this compaction began."""
+        segments = self.log.segments
+        return segments.truncations != self._truncations or segments[: len(self._segments)] != self._segments
+
     def swap(self) -> bool:
         """Put the cleaned segments in place. Returns False without any change if the log changed in the meantime."""
         log = self.log
-        unchanged = not log.failure and log.segments[: len(self._segments)] == self._segments
-        if not unchanged or len(log.segments) <= len(self._segments):
+        if log.failure or self.is_outdated:
             self._discard(log.disk)
             return False
         for group in self._groups:
@@ -298,12 +341,16 @@ class Compaction:
                 disk.remove(group.segments[0].stem + suffix + CLEANED_SUFFIX)
 
 
-def _batches(disk: Disk, segment: Segment) -> Iterator[tuple[int, memoryview, BatchHeader]]:
-    """Yields all batches of a sealed segment with verified checksums. Raises CorruptionError at damage, so that
-    compaction never drops damaged records."""
-    end = 0
-    for position, batch, header in verified_batches(disk, segment.log_path, 0, segment.size_bytes):
-        end = position + header.size_bytes
-        yield position, batch, header
-    if end != segment.size_bytes:
-        raise CorruptionError(f"{segment.log_path} is damaged at byte {end}, so the log is not compacted")
+def _batches(disk: Disk, segment: Segment, start: int, end: int) -> Iterator[tuple[memoryview, BatchHeader]]:
+    """Yields the batches between two positions of a sealed segment, with verified checksums. Raises CorruptionError at
+    damage, so that compaction never drops damaged records."""
+    reached = start
+    for position, batch, header in verified_batches(disk, segment.log_path, start, end):
+        reached = position + header.size_bytes
+        yield batch, header
+    if reached != end:
+        raise CorruptionError(f"{segment.log_path} is damaged at byte {reached}, so the log is not compacted")
+
+
+def _records(batch: memoryview, header: BatchHeader) -> list[Record]:
+    return read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from millstream.broker.log.batch_cleaning import MEMORY_BYTES_DEFAULT
 from millstream.broker.log.compaction import Cleanable, Compaction, cleanable
@@ -38,6 +39,9 @@ class LogCleaner:
         self._uncleanable: set[PartitionLog] = set()
         # When the last compaction of a log failed, if it will be repeated.
         self._failed_ms: dict[PartitionLog, int] = {}
+        # Up to where a log was to be compacted, if the memory was used up before.
+        self._unfinished: dict[PartitionLog, int] = {}
+        self._running: Compaction | None = None
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
         """Returns the log with the largest share of uncompacted bytes among those that are due."""
@@ -47,7 +51,8 @@ class LogCleaner:
     def candidates(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Iterator[Cleanable]:
         """All logs that can be compacted."""
         for log in self._compactable(now_ms):
-            yield cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.recovery_point)
+            work = cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.recovery_point)
+            yield replace(work, is_unfinished=True) if log in self._unfinished else work
 
     def waiting_for_checkpoint(
         self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]
@@ -78,16 +83,22 @@ class LogCleaner:
         return abs(now_ms - self._failed_ms[log]) >= RETRY_MS and free_bytes >= log.size_bytes
 
     def _first_dirty_offset(self, log: PartitionLog) -> int:
-        return self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
+        offset = self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
+        return offset if offset <= log.log_end_offset else 0  # the directory was put back from an older copy
+
+    def is_compacting(self, log: PartitionLog) -> bool:
+        return self._running is not None and self._running.log is log
 
     def begin(self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool) -> Compaction:
         """`expiry_ms`: the time by which tombstones expire, see `ExpiryClock`. `is_replicated`: whether all replicas
         are in sync."""
-        return Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated)
+        self._running = Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated)
+        return self._running
 
     def failed(self, log: PartitionLog, error: StorageError, now_ms: int) -> None:
-        if log.is_closed:
-            return  # deleted in the meantime: not a failure
+        compaction, self._running = self._running, None
+        if log.is_closed or (compaction is not None and compaction.is_outdated):
+            return  # its files changed while they were read: not a failure
         if isinstance(error, (CorruptionError, SyncFailed)):
             self._give_up(log, error)
             return
@@ -100,7 +111,7 @@ class LogCleaner:
 
     def finish(self, compaction: Compaction) -> bool:
         """Replace the old segments. Returns False if the log changed in the meantime; it will be chosen again."""
-        log = compaction.log
+        log, self._running = compaction.log, None
         try:
             swapped = compaction.swap()
         except StorageError as error:
@@ -113,6 +124,9 @@ class LogCleaner:
             return False
         if swapped:
             self._failed_ms.pop(log, None)
+            planned_end_offset = self._unfinished.pop(log, compaction.planned_end_offset)
+            if compaction.end_offset < planned_end_offset:
+                self._unfinished[log] = planned_end_offset
             key = (log.topic, log.partition)
             with self._logs.files.lock:
                 self._logs.files.cleaned_until[key] = compaction.end_offset

@@ -86,11 +86,13 @@ class LogSegments(Sequence[Segment]):
         "disk",
         "read_positions",
         "stored_slices",
+        "truncations",
     )
 
     def __init__(self, disk: LogDisk, directory: str, segments: Iterable[Segment]) -> None:
         self.disk = disk
         self.directory = directory
+        self.truncations = 0  # how often `truncate` was called; a segment may have other batches afterwards
         self.read_positions = ReadPositions()
         self.stored_slices = StoredSlices(disk)
         # In order, because segments are added at the end. A plain list, because the threads of checkpoints read it.
@@ -207,6 +209,7 @@ class LogSegments(Sequence[Segment]):
         """Drop all batches from `point` on. Returns the file that must be synced before the next append.
 
         Without this sync, a crash could restore the old batches after the new ones."""
+        self.truncations += 1
         segment = self._segments[point.segment_index]
         self.stored_slices.before_truncation(segment.log_path, point.position)
         self.release_files(self._segments[point.segment_index + 1 :])

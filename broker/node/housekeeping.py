@@ -92,6 +92,8 @@ class Housekeeping:
         self._checkpoint_lock = asyncio.Lock()
         # The log cleaner runs one compaction at a time.
         self._compaction_lock = asyncio.Lock()
+        # The partition whose retention check waits for the end of its compaction.
+        self._postponed_retention: Partition | None = None
 
     def start(self, background: BackgroundTasks) -> None:
         config = self._config()
@@ -192,6 +194,10 @@ class Housekeeping:
         log = partition.log
         if log.failure:
             return  # the log was deleted in the meantime, and its directory may belong to another log now
+        if self._cleaner.is_compacting(log):
+            # The compaction would have to start again, and a long one would never end.
+            self._postponed_retention = partition
+            return
         try:
             deleted = self._logs.apply_retention(
                 log, self._clock.expiry_ms(), partition.high_watermark, self._copied_end_offset(partition)
@@ -237,11 +243,23 @@ class Housekeeping:
                     log.roll()  # the active segment is never compacted
             async with self._checkpoint_lock:
                 await self._checkpoint()
-            for work in list(self._cleaner.candidates(self._clock.now_ms(), self._high_watermark_of)):
-                if work.dirty_bytes:
-                    await self._compact_one(work)
+            works = [work for work in self._candidates() if work.dirty_bytes]
+            while works:
+                compacted = [work.log for work in works if await self._compact_one(work)]
+                works = [w for w in self._candidates() if w.is_unfinished and w.is_due and w.log in compacted]
+
+    def _candidates(self) -> list[Cleanable]:
+        return list(self._cleaner.candidates(self._clock.now_ms(), self._high_watermark_of))
 
     async def _compact_one(self, work: Cleanable) -> bool:
+        """Returns False if the next compaction should wait for the back-off."""
+        may_continue = await self._run_compaction(work)
+        partition, self._postponed_retention = self._postponed_retention, None
+        if partition is not None:
+            self._retain(partition)
+        return may_continue
+
+    async def _run_compaction(self, work: Cleanable) -> bool:
         try:
             is_replicated = self._partitions.is_fully_replicated(work.log)
             compaction = self._cleaner.begin(
