@@ -2,6 +2,7 @@
 
 messages           the message classes, which also define the schemas
 decoding, encoding compile one function per message class and version
+error_versions     the error codes that older versions of an API do not have
 headers, framing   request and response headers, and the size in front of each message
 records            record batches and the older message sets
 """
@@ -10,7 +11,14 @@ from __future__ import annotations
 
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.decoding import Decoder, decode, decoder, sliced_decoder
-from millstream.protocol.encoding import Encoder, encode, encoder, sliced_encoder
+from millstream.protocol.encoding import (
+    Encoder,
+    encode,
+    encoder,
+    response_encoder,
+    sliced_encoder,
+    sliced_response_encoder,
+)
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.primitives import ZERO_UUID
 from millstream.protocol.schema import Message, Request, Response, Struct
@@ -31,6 +39,8 @@ __all__ = [
     "decoder",
     "encode",
     "encoder",
+    "response_encoder",
     "sliced_decoder",
     "sliced_encoder",
+    "sliced_response_encoder",
 ]

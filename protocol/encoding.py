@@ -10,10 +10,12 @@ that is not nullable or a number out of range raises TypeError, AttributeError o
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Generator
-from typing import Protocol, TypeVar, cast
+from collections.abc import Callable, Generator, Mapping
+from functools import cache
+from typing import Any, Protocol, TypeVar, cast
 
 from millstream.protocol import primitives
+from millstream.protocol.error_versions import substitutes
 from millstream.protocol.fields import UNSET, Blob, Field, Fixed, Schema, StructOf, Text, Wire
 from millstream.protocol.schema import Message
 from millstream.protocol.source import FunctionSource
@@ -61,6 +63,28 @@ def sliced_encoder(cls: type[M], version: int) -> SlicedEncoder[M]:
     return cast("SlicedEncoder[M]", compiled)
 
 
+@cache
+def response_encoder(cls: type[Message], version: int) -> Encoder[Any]:
+    """Like `encoder`, for a server: it replaces the error codes that the version does not have."""
+    codes = _substitutes_in(cls, version)
+    return cast("Encoder[Any]", _compile_encoder(cls, version, codes=codes)) if codes else encoder(cls, version)
+
+
+@cache
+def sliced_response_encoder(cls: type[Message], version: int) -> SlicedEncoder[Any]:
+    """Like `response_encoder`, but a generator that yields after each array item."""
+    codes = _substitutes_in(cls, version)
+    if not codes:
+        return sliced_encoder(cls, version)
+    return cast("SlicedEncoder[Any]", _compile_encoder(cls, version, in_slices=True, codes=codes))
+
+
+def _substitutes_in(response: type[Message], version: int) -> Mapping[int, int]:
+    api = response.__schema__.api
+    assert api is not None, f"{response.__name__} is no response"
+    return substitutes(api, version)
+
+
 def encode(message: Message, version: int) -> bytes:
     out = bytearray()
     encoder(type(message), version)(message, out)
@@ -88,24 +112,30 @@ _NAMESPACE = {
 }
 
 
-def _compile_encoder(cls: type[Message], version: int, *, in_slices: bool = False) -> object:
+def _compile_encoder(
+    cls: type[Message], version: int, *, in_slices: bool = False, codes: Mapping[int, int] | None = None
+) -> object:
+    """`codes` are error codes, each with the one to write in its place."""
     schema = cls.__schema__
     schema.require_version(version)
     src = FunctionSource(_NAMESPACE)
     with src.block("def encode(message, out, detached=None):"):
-        writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices)
+        writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices, codes)
         # A function needs a body even if the message has no fields. The `yield` makes it a generator.
         src.line("yield" if in_slices else "pass")
         writer.struct(schema, "message")
-    return src.compile("encode", f"<encoder of {cls.__name__} v{version}>")
+    return src.compile("encode", f"<{'response ' if codes else ''}encoder of {cls.__name__} v{version}>")
 
 
 class _EncoderWriter:
-    def __init__(self, src: FunctionSource, version: int, flexible: bool, in_slices: bool) -> None:
+    def __init__(
+        self, src: FunctionSource, version: int, flexible: bool, in_slices: bool, codes: Mapping[int, int] | None
+    ) -> None:
         self.src = src
         self.version = version
         self.flexible = flexible
         self.in_slices = in_slices
+        self.codes = codes
         self._out = "out"
         self._pending: list[
             tuple[str, str]
@@ -117,7 +147,7 @@ class _EncoderWriter:
             if not field.in_version(self.version):
                 continue
             if field.tag is None:
-                self._value(field.wire, field.nullable_in(self.version), f"{owner}.{field.name}")
+                self._value(field.wire, field.nullable_in(self.version), self._read(owner, field))
             else:
                 tagged.append(field)
         if not self.flexible:
@@ -131,6 +161,13 @@ class _EncoderWriter:
             with self.src.block(f"if {owner}.unknown_tagged_fields is not None:"):
                 self.src.line(f"del {self._out}[-1:]")
                 self.src.line(f"put_tagged_fields({self._out}, (), {owner}.unknown_tagged_fields)")
+
+    def _read(self, owner: str, field: Field) -> str:
+        """The expression for the value to write."""
+        value = f"{owner}.{field.name}"
+        if self.codes and field.name.endswith("error_code"):
+            return f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
+        return value
 
     def _flush(self) -> None:
         """Generate one `pack` for the pending fixed-size values."""
@@ -265,7 +302,7 @@ class _EncoderWriter:
         src.line(f"{gathered} = ()")
         for field in sorted(known, key=lambda field: field.tag or 0):
             value = src.name("value")
-            src.line(f"{value} = {owner}.{field.name}")
+            src.line(f"{value} = {self._read(owner, field)}")
             with src.block(f"if {self._differs(field, value)}:"):
                 self._out = src.name("part")
                 src.line(f"{self._out} = bytearray()")

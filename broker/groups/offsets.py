@@ -35,8 +35,6 @@ from millstream.protocol.messages.committed_offsets import (
 from millstream.protocol.messages.group_records import OffsetCommitValue
 from millstream.protocol.primitives import ZERO_UUID
 
-# KIP-848: since these versions, a commit for an unknown group returns GROUP_ID_NOT_FOUND.
-GROUP_ID_NOT_FOUND_MIN_VERSIONS = {OffsetCommitRequest: 9, TxnOffsetCommitRequest: 6}
 INVALID_OFFSET = -1
 NO_LEADER_EPOCH = -1
 _UNSET = -1
@@ -124,9 +122,7 @@ def _check_commit(
     if group is None:
         if request.generation_id_or_member_epoch < 0:
             return
-        is_known_code = api_version >= GROUP_ID_NOT_FOUND_MIN_VERSIONS[type(request)]
-        code = ErrorCode.GROUP_ID_NOT_FOUND if is_known_code else ErrorCode.ILLEGAL_GENERATION
-        raise KafkaError(code, f"no group {request.group_id!r}")
+        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no group {request.group_id!r}")
     if isinstance(request, TxnOffsetCommitRequest):
         group.check_transactional_commit(request)
     else:

@@ -12,11 +12,9 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
 from millstream.broker.services import Services
 from millstream.broker.services.access import require
-from millstream.broker.transactions import V1, error_for_version
+from millstream.broker.transactions import V1
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse
-
-FENCED_MIN_VERSION = 2
 
 
 async def handle(
@@ -34,6 +32,5 @@ async def handle(
     try:
         await services.transactions.add_partitions(request.transactional_id, producer, [partition], client_version=V1)
     except KafkaError as error:
-        code = error_for_version(error.code, context.api_version, FENCED_MIN_VERSION)
-        return AddOffsetsToTxnResponse(error_code=code)
+        return AddOffsetsToTxnResponse(error_code=error.code)
     return AddOffsetsToTxnResponse(error_code=ErrorCode.NONE)

@@ -15,7 +15,7 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
 from millstream.broker.services import Services
 from millstream.broker.services.access import check, require
-from millstream.broker.transactions import V1, V2, Partition, error_for_version
+from millstream.broker.transactions import V1, V2, Partition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnPartitionResult,
@@ -27,7 +27,6 @@ from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnTransaction,
 )
 
-FENCED_MIN_VERSION = 2
 BATCHED_MIN_VERSION = 4
 # Transactions that are handled together, which blocks the event loop.
 TRANSACTIONS_AT_ONCE = 50
@@ -81,7 +80,7 @@ async def _handle_transaction(
             )
             codes = dict.fromkeys(codes, ErrorCode.NONE)
     except KafkaError as error:
-        codes = dict.fromkeys(codes, error_for_version(error.code, context.api_version, FENCED_MIN_VERSION))
+        codes = dict.fromkeys(codes, error.code)
     return await services.slices.run(_results(transaction.topics, codes))
 
 

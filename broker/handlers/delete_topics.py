@@ -32,7 +32,6 @@ from millstream.protocol.primitives import ZERO_UUID
 K = TypeVar("K", str, bytes)
 
 DELETE_TOPIC = Permission(Resource.TOPIC, Operation.DELETE, or_on_cluster=Operation.DELETE)
-DELETION_DISABLED_MIN_VERSION = 3
 TOPIC_STATES_MIN_VERSION = 6
 STRICT_QUOTA_MIN_VERSION = 5
 
@@ -51,7 +50,7 @@ async def handle(services: Services, context: RequestContext, request: DeleteTop
     refused += [TopicResult(None, topic_id, error) for topic_id, error in late_ids]
     results: Iterable[TopicResult]
     try:
-        _check_enabled(services, context.api_version)
+        _check_enabled(services)
         results = await within(request.timeout_ms, services.controller.delete_topics(names=names, topic_ids=topic_ids))
     except KafkaError as error:
         failure = error.with_traceback(None)
@@ -111,12 +110,9 @@ def _deny(services: Services, context: RequestContext, state: DeleteTopicState) 
     return None
 
 
-def _check_enabled(services: Services, version: int) -> None:
-    if services.config.delete_topic_enable:
-        return
-    disabled = version >= DELETION_DISABLED_MIN_VERSION
-    code = ErrorCode.TOPIC_DELETION_DISABLED if disabled else ErrorCode.INVALID_REQUEST
-    raise KafkaError(code, "delete.topic.enable is false on this broker")
+def _check_enabled(services: Services) -> None:
+    if not services.config.delete_topic_enable:
+        raise KafkaError(ErrorCode.TOPIC_DELETION_DISABLED, "delete.topic.enable is false on this broker")
 
 
 def _result(result: TopicResult) -> DeletableTopicResult:

@@ -18,11 +18,9 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID
 from millstream.broker.services import Services
 from millstream.broker.services.access import require
-from millstream.broker.transactions import error_for_version
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transactions import EndTxnRequest, EndTxnResponse
 
-FENCED_MIN_VERSION = 2
 NEXT_EPOCH_MIN_VERSION = 5
 
 
@@ -36,5 +34,5 @@ async def handle(services: Services, context: RequestContext, request: EndTxnReq
             return EndTxnResponse(producer_id=following.producer_id, producer_epoch=following.producer_epoch)
         await services.transactions.end(transactional_id, producer, committed=committed)
     except KafkaError as error:
-        return EndTxnResponse(error_code=error_for_version(error.code, context.api_version, FENCED_MIN_VERSION))
+        return EndTxnResponse(error_code=error.code)
     return EndTxnResponse()

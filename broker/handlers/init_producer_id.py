@@ -17,13 +17,11 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID, Operation, Permission, Resource
 from millstream.broker.services import Services
 from millstream.broker.services.access import require, require_for_any
-from millstream.broker.transactions import error_for_version
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
 # Idempotent producers need this for any one topic.
 WRITE_IDEMPOTENTLY = Permission(Resource.TOPIC, Operation.WRITE, or_on_cluster=Operation.IDEMPOTENT_WRITE)
-FENCED_MIN_VERSION = 4
 NO_PRODUCER_ID = -1
 NO_PRODUCER_EPOCH = -1
 
@@ -39,7 +37,7 @@ async def handle(services: Services, context: RequestContext, request: InitProdu
             raise KafkaError(ErrorCode.INVALID_REQUEST, "a producer id needs an epoch, and an epoch needs an id")
         return InitProducerIdResponse(producer_id=await services.controller.next_producer_id(), producer_epoch=0)
     except KafkaError as error:
-        code = error_for_version(error.code, context.api_version, FENCED_MIN_VERSION)
+        code = error.code
         if code in (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT):
             # This is the error that producers retry.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS

@@ -60,7 +60,6 @@ MIN_VERSION_OF = {
     LATEST_TIERED: 9,
     EARLIEST_PENDING_UPLOAD: 11,
 }
-OFFSET_NOT_AVAILABLE_MIN_VERSION = 5
 TIMEOUT_MIN_VERSION = 10
 NOT_FOUND = (-1, -1, -1)
 
@@ -143,8 +142,7 @@ def _answer(
     if requested.timestamp < 0 and version < MIN_VERSION_OF.get(requested.timestamp, version + 1):
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, f"v{version} does not support timestamp {requested.timestamp}")
     if requested.timestamp != EARLIEST and not partition.has_committed_own_epoch:
-        new = version >= OFFSET_NOT_AVAILABLE_MIN_VERSION
-        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE if new else ErrorCode.LEADER_NOT_AVAILABLE)
+        raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
     if version == 0:
         answer.old_style_offsets = _old_style(partition, requested)
         return

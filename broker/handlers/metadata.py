@@ -31,7 +31,7 @@ from millstream.broker.services.access import (
 )
 from millstream.broker.services.all_topics import EncodedTopics, is_large
 from millstream.broker.services.mutation_quota import Mutations
-from millstream.protocol import sliced_encoder
+from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.metadata import (
     MetadataRequest,
@@ -46,7 +46,6 @@ from millstream.protocol.primitives import ZERO_UUID
 ALL_TOPICS_BY_NULL_MIN_VERSION = 1
 THROTTLE_TIME_MIN_VERSION = 3
 AUTO_CREATION_CHOICE_MIN_VERSION = 4
-LISTENER_ERROR_MIN_VERSION = 6
 TOPIC_ID_REQUEST_MIN_VERSION = 12
 TOP_LEVEL_ERROR_MIN_VERSION = 13
 
@@ -121,7 +120,7 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
         response = yield from _answer(services, context, request, {})
         leaders = frozenset([partition.leader_id for topic in response.topics for partition in topic.partitions])
         body = bytearray()
-        yield from sliced_encoder(MetadataResponse, version)(response, body)
+        yield from sliced_response_encoder(MetadataResponse, version)(response, body)
         return EncodedTopics(body, leaders)
 
     image = services.metadata.image
@@ -290,8 +289,6 @@ def _partition(view: ListenerView, version: int, partition: PartitionImage) -> M
     seen = view.partition(partition)
     error = seen.error
     replicas, isr = list(partition.replicas), list(partition.isr)
-    if error is ErrorCode.LISTENER_NOT_FOUND and version < LISTENER_ERROR_MIN_VERSION:
-        error = ErrorCode.LEADER_NOT_AVAILABLE
     if version == 0 and seen.offline_replicas:
         # v0 has no field for offline replicas. They are omitted, and an error reports it.
         replicas = [node_id for node_id in replicas if node_id not in seen.offline_replicas]

@@ -7,8 +7,6 @@ adds the group to the transaction (KIP-890). v6 names topics by id (KIP-516).
 
 from __future__ import annotations
 
-from functools import partial
-
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.handlers.offset_commit import Commit
 from millstream.broker.metadata import CONSUMER_OFFSETS
@@ -25,8 +23,6 @@ from millstream.protocol.messages.committed_offsets import (
     TxnOffsetCommitResponseTopic,
 )
 
-# KAFKA-7296: clients of older versions do not retry COORDINATOR_LOAD_IN_PROGRESS, but fail.
-LOAD_IN_PROGRESS_MIN_VERSION = 2
 TOPIC_ID_MIN_VERSION = 6
 
 
@@ -34,8 +30,9 @@ async def handle(
     services: Services, context: RequestContext, request: TxnOffsetCommitRequest
 ) -> TxnOffsetCommitResponse:
     version = context.api_version
-    uses_topic_ids, translate = version >= TOPIC_ID_MIN_VERSION, partial(coordinator_error, version=version)
-    commit = Commit(services, context, request, uses_topic_ids=uses_topic_ids, translate=translate)
+    commit = Commit(
+        services, context, request, uses_topic_ids=version >= TOPIC_ID_MIN_VERSION, translate=coordinator_error
+    )
     refusal = check(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
     refusal = refusal or check(services, context, READ_GROUP, request.group_id)
     if await services.slices.run(commit.check(refusal)):
@@ -51,14 +48,12 @@ async def handle(
     return TxnOffsetCommitResponse(topics=topics)
 
 
-def coordinator_error(code: ErrorCode, version: int) -> ErrorCode:
-    """The error of the group's coordinator, as clients of this version know it."""
+def coordinator_error(code: ErrorCode) -> ErrorCode:
+    """The error of the group's coordinator, as producers know it."""
     if code in (
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
         ErrorCode.KAFKA_STORAGE_ERROR,
     ):
         return ErrorCode.NOT_COORDINATOR
-    if code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < LOAD_IN_PROGRESS_MIN_VERSION:
-        return ErrorCode.COORDINATOR_NOT_AVAILABLE
     return code

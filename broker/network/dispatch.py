@@ -1,6 +1,7 @@
 """Decodes requests, calls their handlers, and encodes the responses.
 
-The dispatcher checks API keys and versions, and turns exceptions of handlers into error responses.
+The dispatcher checks API keys and versions, and turns exceptions of handlers into error responses. Its encoders
+replace the error codes that the version of a request does not have (`protocol/error_versions.py`).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import Encoder, PendingResponse, ResponseConnection
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import CloseConnection, Deferred, RequestContext, Session
-from millstream.protocol import Message, decoder, encoder, sliced_decoder, sliced_encoder
+from millstream.protocol import Message, decoder, response_encoder, sliced_decoder, sliced_response_encoder
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.headers import RequestHeader, decode_request_header, response_header_is_flexible
@@ -390,7 +391,7 @@ class Dispatcher:
             api,
             api.response,
             decoder(api.request, version),
-            encoder(api.response, version),
+            response_encoder(api.response, version),
             response_header_is_flexible(key, version),
             api.pending_response(version),
         )
@@ -424,7 +425,7 @@ class Dispatcher:
         pending = PendingResponse(
             connection,
             correlation_id,
-            encode=encoder(api.response, served),
+            encode=response_encoder(api.response, served),
             flexible_header=response_header_is_flexible(key, served),
             request_bytes=0,
         )
@@ -496,7 +497,7 @@ def _answer_after(
 
 
 def _answer(response: object, pending: PendingResponse, route: _Route, context: RequestContext) -> Steps[None]:
-    return pending.respond_in_slices(response, sliced_encoder(route.response, context.api_version))
+    return pending.respond_in_slices(response, sliced_response_encoder(route.response, context.api_version))
 
 
 def error_response(response: type, code: ErrorCode, message: str = "") -> object | None:

@@ -7,7 +7,6 @@ from millstream.broker.transactions.broker_channel import BrokerChannel
 from millstream.broker.transactions.coordinator import DescribedTransaction, TransactionCoordinator
 from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.records import dump_record
-from millstream.broker.transactions.shard import error_for_version
 from millstream.broker.transactions.transaction import V1, V2, Partition, Transaction, TransactionState
 from millstream.broker.transactions.verification import (
     PartitionKey,
@@ -30,6 +29,5 @@ __all__ = [
     "TransactionVerifier",
     "Unverified",
     "dump_record",
-    "error_for_version",
     "has_several_producers",
 ]

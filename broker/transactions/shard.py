@@ -333,10 +333,3 @@ class TransactionShard:
 
     def _change(self, transactional_id: str, transaction: Transaction, decision: TransactionDecision) -> None:
         decision.records.append(TransactionRecord(transactional_id, transaction))
-
-
-def error_for_version(code: ErrorCode, api_version: int, fenced_since: int) -> ErrorCode:
-    """KIP-588: clients of versions before `fenced_since` know INVALID_PRODUCER_EPOCH in place of PRODUCER_FENCED."""
-    if code is ErrorCode.PRODUCER_FENCED and api_version < fenced_since:
-        return ErrorCode.INVALID_PRODUCER_EPOCH
-    return code

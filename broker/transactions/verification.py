@@ -39,9 +39,6 @@ from millstream.protocol.messages.transactions import (
 )
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, TRANSACTIONAL_BIT
 
-# KIP-890: these versions may return TRANSACTION_ABORTABLE, on which clients abort. Older ones get INVALID_TXN_STATE.
-PRODUCE_ABORTABLE_MIN_VERSION = 11
-OFFSETS_ABORTABLE_MIN_VERSION = 4
 # V2 clients use these versions.
 PRODUCE_V2_MIN_VERSION = 12
 OFFSETS_V2_MIN_VERSION = 5
@@ -146,7 +143,10 @@ class TransactionVerifier:
             return
         codes = await self.verify(transactional_id, producer, [unverified], client_version=client_version)
         if key in codes:
-            raise KafkaError(_offsets_error(codes[key], version), "the transaction is not open")
+            is_fenced = codes[key] is ErrorCode.PRODUCER_FENCED
+            raise KafkaError(
+                ErrorCode.INVALID_PRODUCER_EPOCH if is_fenced else codes[key], "the transaction is not open"
+            )
 
     # --- the coordinator ---------------------------------------------------------------------------------------------
 
@@ -295,21 +295,11 @@ def has_several_producers(request: ProduceRequest) -> bool:
 
 def produce_error(code: ErrorCode, version: int) -> ErrorCode:
     """The coordinator's error as producers know it."""
-    if code is ErrorCode.TRANSACTION_ABORTABLE:
-        return code if version >= PRODUCE_ABORTABLE_MIN_VERSION else ErrorCode.INVALID_TXN_STATE
     if code is ErrorCode.PRODUCER_FENCED:
         return ErrorCode.INVALID_PRODUCER_EPOCH
-    if code is ErrorCode.INVALID_PRODUCER_ID_MAPPING:
+    if code in (ErrorCode.TRANSACTION_ABORTABLE, ErrorCode.INVALID_PRODUCER_ID_MAPPING):
         return code
     if code is ErrorCode.CONCURRENT_TRANSACTIONS and version >= PRODUCE_V2_MIN_VERSION:
         return code
     # The coordinator is busy or moving. Producers retry this error.
     return ErrorCode.NOT_ENOUGH_REPLICAS
-
-
-def _offsets_error(code: ErrorCode, version: int) -> ErrorCode:
-    if code is ErrorCode.TRANSACTION_ABORTABLE and version < OFFSETS_ABORTABLE_MIN_VERSION:
-        return ErrorCode.INVALID_TXN_STATE
-    if code is ErrorCode.PRODUCER_FENCED:
-        return ErrorCode.INVALID_PRODUCER_EPOCH
-    return code

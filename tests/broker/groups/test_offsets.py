@@ -54,11 +54,8 @@ def test_commit_without_a_member_creates_the_group(world: GroupWorld) -> None:
     assert world.stable_group()[0].generation == 1, "the group can get members later"
 
 
-@pytest.mark.parametrize(("version", "code"), [(8, ErrorCode.ILLEGAL_GENERATION), (9, ErrorCode.GROUP_ID_NOT_FOUND)])
-def test_commit_with_a_generation_fails_when_the_group_is_unknown(
-    world: GroupWorld, version: int, code: ErrorCode
-) -> None:
-    assert world.commit(5, member_id="m", generation=3, version=version).error is code
+def test_commit_with_a_generation_fails_when_the_group_is_unknown(world: GroupWorld) -> None:
+    assert world.commit(5, member_id="m", generation=3).error is ErrorCode.GROUP_ID_NOT_FOUND
 
 
 def test_only_members_can_commit_when_the_group_has_members(world: GroupWorld) -> None:

@@ -155,8 +155,8 @@ def test_clients_that_do_not_name_the_member_can_commit_to_a_group_with_members(
     assert add_error(world, 20) is ErrorCode.NONE
 
 
-def test_generation_of_an_unknown_group_is_illegal(world: GroupWorld) -> None:
-    assert add_error(world, 20, member_id="m", generation=1) is ErrorCode.ILLEGAL_GENERATION
+def test_generation_of_an_unknown_group_is_refused(world: GroupWorld) -> None:
+    assert add_error(world, 20, member_id="m", generation=1) is ErrorCode.GROUP_ID_NOT_FOUND
 
 
 def test_commit_succeeds_during_a_rebalance(world: GroupWorld) -> None:

@@ -21,6 +21,7 @@ from millstream.protocol.messages.committed_offsets import (
     TxnOffsetCommitRequestPartition,
     TxnOffsetCommitRequestTopic,
 )
+from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest
@@ -300,3 +301,26 @@ def test_offsets_are_visible_when_the_response_to_their_marker_arrives(client: C
     assert client.mark(producer, ("__consumer_offsets", index), committed=True) == [ErrorCode.NONE]
     assert fetched() == (ErrorCode.NONE, 7)
     client.end(producer)
+
+
+@pytest.mark.parametrize(
+    ("version", "code"), [(3, "ILLEGAL_GENERATION"), (5, "ILLEGAL_GENERATION"), (6, "STALE_MEMBER_EPOCH")]
+)
+def test_offsets_with_a_stale_member_epoch_get_an_error_that_the_version_has(client: Client, version, code) -> None:
+    """Java's producer aborts after ILLEGAL_GENERATION. After a code that it does not expect, it is unusable."""
+    name, producer = client.topic, client.init()
+    join = ConsumerGroupHeartbeatRequest(
+        group_id=name, member_id="m", rebalance_timeout_ms=60_000, subscribed_topic_names=[name], topic_partitions=[]
+    )
+    member = client.call_when_ready(join, version=1)
+    who = {"transactional_id": name, "group_id": name, **producer._asdict()}
+    assert client.call_when_ready(AddOffsetsToTxnRequest(**who), version=3).error_code == ErrorCode.NONE
+    [known] = [each for each in client.call(MetadataRequest(topics=None), version=12).topics if each.name == name]
+    offsets = TxnOffsetCommitRequestTopic(
+        name=name, topic_id=known.topic_id, partitions=[TxnOffsetCommitRequestPartition()]
+    )
+    request = TxnOffsetCommitRequest(
+        **who, member_id="m", generation_id_or_member_epoch=member.member_epoch - 1, topics=[offsets]
+    )
+
+    assert client.call(request, version=version).topics[0].partitions[0].error_code == ErrorCode[code]

@@ -1,4 +1,4 @@
-"""Error codes that depend on the version of the request, because older clients do not know or retry all of them."""
+"""Errors of coordinators become those that producers know or retry."""
 
 from __future__ import annotations
 
@@ -13,23 +13,15 @@ from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 
 
-@pytest.mark.parametrize(
-    ("version", "retried"), [(1, "COORDINATOR_NOT_AVAILABLE"), (2, "COORDINATOR_LOAD_IN_PROGRESS")]
-)
-def test_offset_commit_gets_an_error_that_its_client_retries(version: int, retried: str) -> None:
-    """KAFKA-7296"""
-    assert coordinator_error(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, version).name == retried
-
-
 def test_offset_commit_looks_up_the_coordinator_again_when_its_disk_failed() -> None:
     """The error itself would end a transactional producer."""
-    assert coordinator_error(ErrorCode.KAFKA_STORAGE_ERROR, 5) is ErrorCode.NOT_COORDINATOR
+    assert coordinator_error(ErrorCode.KAFKA_STORAGE_ERROR) is ErrorCode.NOT_COORDINATOR
 
 
 @pytest.mark.parametrize(
     ("code", "expected"),
     [
-        ("TRANSACTION_ABORTABLE", ["INVALID_TXN_STATE", "TRANSACTION_ABORTABLE", "TRANSACTION_ABORTABLE"]),
+        ("TRANSACTION_ABORTABLE", ["TRANSACTION_ABORTABLE"] * 3),
         ("PRODUCER_FENCED", ["INVALID_PRODUCER_EPOCH"] * 3),
         ("INVALID_PRODUCER_ID_MAPPING", ["INVALID_PRODUCER_ID_MAPPING"] * 3),
         ("CONCURRENT_TRANSACTIONS", ["NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS", "CONCURRENT_TRANSACTIONS"]),

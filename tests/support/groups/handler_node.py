@@ -31,8 +31,9 @@ from millstream.broker.metadata import (
 from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.messages import REQUESTS, RESPONSES
+from millstream.protocol.messages import REQUESTS
 from support.groups import GroupWorld
+from support.processes.handler_call import as_received
 
 ORDERS_ID, NO_SUCH_ID = b"\x01" * 16, b"\x09" * 16
 HANDLERS: dict[ApiKey, Any] = {
@@ -115,4 +116,4 @@ class HandlerNode:
         context = self.world.context(version)
         context.session.listener_name = listener
         response = self.world.ask(HANDLERS[key].handle(self.services, context, received)).response
-        return decode(RESPONSES[key], version, encode(response, version))
+        return as_received(response, version)

@@ -11,7 +11,7 @@ from millstream.broker.network import ClientQuotas
 from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.services import Services
-from millstream.protocol import Message, decode, encode
+from millstream.protocol import Message, decode, encode, response_encoder
 from millstream.protocol.messages import REQUESTS, RESPONSES
 from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode
 
@@ -110,4 +110,11 @@ def call(
     if isinstance(answer, Coroutine):
         answer = node.run(answer)
     assert type(answer) is RESPONSES[key]
-    return decode(type(answer), version, encode(answer, version))
+    return as_received(answer, version)
+
+
+def as_received(response: Response, version: int) -> Response:
+    """The response after the dispatcher has encoded it, and a client has decoded it."""
+    encoded = bytearray()
+    response_encoder(type(response), version)(response, encoded)
+    return decode(type(response), version, bytes(encoded))
