@@ -5,6 +5,7 @@ neither its metadata log nor a backup of it. `clone_backup` is for the clusters 
 """
 
 from millstream.broker.backup.cloning import clone_backup
+from millstream.broker.backup.completeness import Completeness, some_of
 from millstream.broker.backup.copying import create_backup
 from millstream.broker.backup.manifest import Manifest
 from millstream.broker.backup.recovering import Recovered, recover_partitions
@@ -12,6 +13,7 @@ from millstream.broker.backup.restoring import Checked, check_backup, restore_ba
 
 __all__ = [
     "Checked",
+    "Completeness",
     "Manifest",
     "Recovered",
     "check_backup",
@@ -19,4 +21,5 @@ __all__ = [
     "create_backup",
     "recover_partitions",
     "restore_backup",
+    "some_of",
 ]

@@ -12,8 +12,7 @@ import sys
 from collections.abc import Mapping
 from functools import partial
 
-from millstream.broker.backup.copying import METADATA
-from millstream.broker.backup.manifest import Manifest, read_manifest
+from millstream.broker.backup.manifest import METADATA, Manifest, read_manifest
 from millstream.broker.backup.restoring import check_backup, crc_of, require_one_process, with_replicas_on
 from millstream.broker.metadata_log import (
     MetaProperties,

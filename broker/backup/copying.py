@@ -8,6 +8,9 @@ The journal has every append since the last checkpoint, and no checkpoint is mad
 node replays the journal, all partitions have the same state: that of the moment when the journal was copied. The
 metadata are newer than the records, never older: no leader epoch, topic id or producer id is used twice.
 
+The processes of a service take each step together, and process 0, which has the newest metadata, comes last. Step 2 is
+repeated until the copies have all partitions that the metadata gives to these nodes, see `completeness.py`.
+
 With flush=interval, the journal lacks the last interval. With flush=os there is none, and each partition has the state
 of the moment when it was copied.
 """
@@ -16,15 +19,39 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
-from millstream.broker.backup.manifest import Manifest, ReadOnlyFilesystem, find_processes, write_manifest
+from millstream.broker.backup.completeness import (
+    Completeness,
+    CopiedNode,
+    compare,
+    copied_metadata,
+    newest_metadata,
+    some_of,
+)
+from millstream.broker.backup.manifest import (
+    JOURNAL,
+    METADATA,
+    Manifest,
+    ReadOnlyFilesystem,
+    find_processes,
+    write_manifest,
+)
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
-from millstream.broker.log import RECOVERY_POINTS, Disk, parse_directory_name, read_checkpoint, verified_batches
+from millstream.broker.log import (
+    METADATA_FILE,
+    RECOVERY_POINTS,
+    Disk,
+    decode_metadata,
+    parse_directory_name,
+    read_checkpoint,
+    verified_batches,
+)
+from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import read_meta_properties
 from millstream.broker.partition import HIGH_WATERMARKS
 from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, LOCK_FILE, no_changed_files
@@ -32,14 +59,14 @@ from millstream.checksum import crc32c
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
 from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data
 
-JOURNAL, METADATA, SNAPSHOT = "journal", "metadata", "metadata/snapshot"
+SNAPSHOT = f"{METADATA}/snapshot"
 SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE}
 SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned")
 
 # The node may first have to finish the compaction of a large partition.
 PAUSE_WAIT_S = 600.0
-# How often the copy begins again because the node was started, stopped, or truncated a log.
-ATTEMPTS_MAX = 10
+# How often the copy begins again because the node was started, stopped, or truncated a log, or a partition moved.
+ATTEMPTS_MAX = 20
 COPY_BYTES = 1 << 20
 # A larger sync would delay the next sync of the node's journal more, if both are on the same disk.
 SYNC_BYTES = 1 << 20
@@ -60,18 +87,25 @@ class CopiedFile:
     last_header: bytes = b""
 
 
+@dataclass(frozen=True, slots=True)
+class Created:
+    """`manifest` is that of process 0, and `bytes` counts all processes."""
+
+    manifest: Manifest
+    bytes: int
+    completeness: Completeness
+
+
 def create_backup(
     data: str, target: str, on_copied: OnCopied = lambda size: None, *, bytes_per_second: int | None = None
-) -> Manifest:
-    """Copy the data directory `data` to `target`, which must be empty or missing.
-
-    If it has the directories of other processes, they are copied first, one after the other.
+) -> Created:
+    """Copy the data directory `data`, with those of other processes in it, to `target`, which must be empty or missing.
 
     `bytes_per_second` limits step 1. Without it, step 1 is slow while clients write, see `yielding_to_clients`. Step 2
     is not delayed, because the node postpones its clean-up meanwhile.
-    Raises WrongDirectory, DirectoryInUse, StorageError, and CorruptionError if `data` is damaged.
+    Raises WrongDirectory, DirectoryInUse, UnknownMetadata, StorageError, and CorruptionError if `data` is damaged.
     """
-    properties = read_meta_properties(ReadOnlyFilesystem(), data)
+    first = _Copy(data, target)
     if Path(target).resolve().is_relative_to(Path(data).resolve()):
         raise StorageError(f"{target} is inside of the data directory: choose another place, if possible another disk")
     # Only the owner may read it, because it contains the records and the keys of users.
@@ -79,96 +113,200 @@ def create_backup(
     if os.listdir(target):
         raise StorageError(f"{target} is not empty: name a new directory for each backup")
     processes = find_processes(data)
-    for number in processes:
-        part = f"{PROCESSES_DIRECTORY}/{number}"
-        create_backup(f"{data}/{part}", f"{target}/{part}", on_copied, bytes_per_second=bytes_per_second)
-    if bytes_per_second is None:
-        on_copied_slowly = yielding_to_clients(on_copied, f"{data}/{JOURNAL}")
-    else:
-        on_copied_slowly = at_most(bytes_per_second, on_copied)
-    copy = _Copy(data, target, on_copied_slowly)
-    copy.partitions()
-    copy.on_copied = on_copied
+    parts = [f"{PROCESSES_DIRECTORY}/{number}" for number in processes]
+    copies = [*(_Copy(f"{data}/{part}", f"{target}/{part}") for part in parts), first]
+    for copy in copies:
+        if bytes_per_second is None:
+            copy.on_copied = yielding_to_clients(on_copied, f"{copy.data}/{JOURNAL}")
+        else:
+            copy.on_copied = at_most(bytes_per_second, on_copied)
+        copy.partitions()
+        copy.on_copied = on_copied
     try:
-        with no_changed_files(data, wait_s=PAUSE_WAIT_S):
-            copy.until_consistent()
+        with ExitStack() as pauses:
+            for copy in copies:
+                _require_processes(data, processes)
+                pauses.enter_context(no_changed_files(copy.data, wait_s=PAUSE_WAIT_S))
+            moment_ms, completeness = _until_complete(copies, lambda: _require_processes(data, processes))
     except TimeoutError:
         raise StorageError(f"the node did not pause its clean-up within {PAUSE_WAIT_S:.0f} s: try again") from None
-    copy.sync()
-    files = {name: (file.size, file.crc) for name, file in sorted(copy.files.items())}
-    manifest = Manifest(properties.cluster_id, properties.node_id, time.time_ns() // 1_000_000, files, processes)
-    write_manifest(target, manifest)
-    return manifest
+    for copy in copies:
+        manifest = copy.finish(processes if copy is first else (), moment_ms)
+    return Created(manifest, sum(file.size for copy in copies for file in copy.files.values()), completeness)
+
+
+def _require_processes(data: str, processes: Sequence[int]) -> None:
+    if find_processes(data) != processes:
+        raise StorageError(f"the number of processes in {data} has changed during the backup: make a new one")
+
+
+def _until_complete(copies: Sequence[_Copy], require_processes: Callable[[], None]) -> tuple[int, Completeness]:
+    """Step 2. Begins again if a node was started or stopped, or lowered a recovery point, or if a partition moved.
+
+    Returns `Manifest.moment_ms`, and what the copies have. The last of them is process 0."""
+    lost: list[str] = []
+    for _ in range(ATTEMPTS_MAX):
+        require_processes()
+        states = [copy.state_of_node() for copy in copies]
+        try:
+            moment_ms, completeness = _copy_changes(copies)
+        except (StorageError, FileNotFoundError):
+            require_processes()
+            if [copy.state_of_node() for copy in copies] == states:
+                raise
+            continue
+        require_processes()
+        lost = completeness.lost
+        if not lost and [copy.state_of_node() for copy in copies] == states:
+            return moment_ms, completeness
+    data = copies[-1].data
+    if lost:
+        raise StorageError(
+            f"there is no complete backup, because {data} lacks records of {some_of(lost)}. If these partitions are "
+            "moving, try again later. Otherwise see `millstream cluster health`"
+        )
+    raise StorageError(f"{data} changes too often to be copied: wait until the node has settled")
+
+
+def _copy_changes(copies: Sequence[_Copy]) -> tuple[int, Completeness]:
+    earlier = [copy.begin() for copy in copies]
+    for copy in copies:
+        copy.segments_and_checkpoints()
+    moment_ms = time.time_ns() // 1_000_000
+    for copy in copies:
+        copy.journal()
+    for copy in copies:
+        copy.new_partitions()
+    later = [copy.end() for copy in copies]
+    # A replica must have been in sync before its records were copied. A restore can only check that it was afterwards.
+    nodes = [copy.as_node(image) for copy, image in zip(copies, later, strict=True)][::-1]
+    image = newest_metadata(nodes)
+    completeness = compare(image, nodes)
+    before = compare(image, [copy.as_node(image) for copy, image in zip(copies, earlier, strict=True)][::-1])
+    completeness.lost = sorted({*completeness.lost, *before.lost, *(name for copy in copies for name in copy.returned)})
+    return moment_ms, completeness
 
 
 class _Copy:
-    def __init__(self, data: str, target: str, on_copied: OnCopied) -> None:
+    """The copy of one node. `returned` are the replicas that moved away and came back during step 2."""
+
+    def __init__(self, data: str, target: str) -> None:
+        self._properties = read_meta_properties(ReadOnlyFilesystem(), data)
         self.files: dict[str, CopiedFile] = {}
-        self.on_copied = on_copied
-        self._data = data
+        self.on_copied: OnCopied = lambda size: None
+        self.data = data
+        self.returned: list[str] = []
         self._target = target
         self._disk = Disk(ReadOnlyFilesystem(), 1)
         self._seen: set[str] = set()
+        self._recovery_points: dict[tuple[str, int], int] = {}
+        # The content of partition.metadata in each directory that was copied. It differs for each new directory.
+        self._identities: dict[str, bytes | None] = {}
 
-    def until_consistent(self) -> None:
-        """Copy all changes. Begins again if the node was started or stopped, or lowered a recovery point."""
-        for _ in range(ATTEMPTS_MAX):
-            before, failure = self._state_of_node(), None
-            try:
-                self._copy_changes()
-            except CorruptionError as error:
-                failure = error
-            if self._state_of_node() == before:
-                if failure is not None:
-                    raise failure
-                return
-        raise StorageError(f"{self._data} changes too often to be copied: wait until the node has settled")
+    def state_of_node(self) -> list[bytes | None]:
+        return [self._disk.read_if_exists(f"{self.data}/{name}") for name in (LOCK_FILE, RECOVERY_POINTS)]
 
-    def _state_of_node(self) -> list[bytes | None]:
-        return [self._disk.read_if_exists(f"{self._data}/{name}") for name in (LOCK_FILE, RECOVERY_POINTS)]
+    def as_node(self, image: MetadataImage) -> CopiedNode:
+        return CopiedNode(self._target, self._properties.node_id, self.files, image)
 
-    def _copy_changes(self) -> None:
-        self._seen = set()
+    # --- step 2, in this order ---------------------------------------------------------------------------------------
+
+    def begin(self) -> MetadataImage:
+        """Returns the metadata before any record is copied."""
+        self._seen = set(self.files)
+        image = self.end()
+        self._seen, self._identities, self.returned = set(), {}, []
         # Before the records: a high watermark above the end of a log would mean that records were lost.
         self._file(HIGH_WATERMARKS)
-        recovery_points = read_checkpoint(self._disk, f"{self._data}/{RECOVERY_POINTS}")
-        copied = self.partitions(recovery_points)
-        for entry in os.scandir(self._data):
+        return image
+
+    def segments_and_checkpoints(self) -> None:
+        self._recovery_points = read_checkpoint(self._disk, f"{self.data}/{RECOVERY_POINTS}")
+        self.partitions(self._recovery_points)
+        for entry in os.scandir(self.data):
             if entry.is_file() and entry.name not in SKIPPED_FILES and entry.name != HIGH_WATERMARKS:
                 self._file(entry.name)
-        if os.path.isdir(f"{self._data}/{PROCESSES_DIRECTORY}"):
-            for entry in os.scandir(f"{self._data}/{PROCESSES_DIRECTORY}"):
+        if os.path.isdir(f"{self.data}/{PROCESSES_DIRECTORY}"):
+            for entry in os.scandir(f"{self.data}/{PROCESSES_DIRECTORY}"):
                 if entry.is_file():
                     self._file(f"{PROCESSES_DIRECTORY}/{entry.name}")
+
+    def journal(self) -> None:
         self._journal(JOURNAL)
-        self.partitions(recovery_points, without=copied)
+
+    def new_partitions(self) -> None:
+        """Copy the directories that were created or replaced since the others were copied."""
+        same = set()
+        for name, former in self._identities.items():
+            present = self._identity(name)
+            if present in (former, None):
+                same.add(name)
+                continue
+            self._forget_directory(name)
+            with suppress(CorruptionError):  # it is being created
+                if decode_metadata(former or b"", name) == decode_metadata(present or b"", name):
+                    self.returned.append(name)
+        self.partitions(self._recovery_points, without=same)
+
+    def end(self) -> MetadataImage:
+        """Copy the metadata and return it. Remove the copies of files that are gone."""
         self._metadata()
-        for name in self.files.keys() - self._seen:
+        gone = self.files.keys() - self._seen
+        for name in gone:
             os.unlink(f"{self._target}/{name}")
             del self.files[name]
+        for directory in {os.path.dirname(name) for name in gone} - {""}:
+            with suppress(OSError):  # it has other files
+                os.rmdir(f"{self._target}/{directory}")
+        return copied_metadata(self._target, self.files)
+
+    def finish(self, processes: Sequence[int], moment_ms: int) -> Manifest:
+        """Make the copy durable, and write its manifest."""
+        sync_files(self._target, self.files)
+        files = {name: (file.size, file.crc) for name, file in sorted(self.files.items())}
+        cluster_id, node_id = self._properties.cluster_id, self._properties.node_id
+        manifest = Manifest(cluster_id, node_id, time.time_ns() // 1_000_000, files, processes, moment_ms)
+        write_manifest(self._target, manifest)
+        return manifest
 
     # --- partitions --------------------------------------------------------------------------------------------------
 
     def partitions(
         self, recovery_points: dict[tuple[str, int], int] | None = None, *, without: Iterable[str] = ()
-    ) -> set[str]:
-        """Copy the partitions, and return their directories.
-
-        Without `recovery_points`, errors are ignored: a later call copies the partitions again."""
-        names = {name for name in os.listdir(self._data) if parse_directory_name(name) is not None} - set(without)
+    ) -> None:
+        """Without `recovery_points`, errors are ignored: a later call copies the partitions again."""
+        try:
+            names = {name for name in os.listdir(self.data) if parse_directory_name(name) is not None} - set(without)
+        except FileNotFoundError:
+            raise StorageError(f"{self.data} was removed during the backup: make a new one") from None
         for name in sorted(names):
             key = parse_directory_name(name)
             assert key is not None
+            identity = self._identity(name)
             try:
                 self._partition(name, None if recovery_points is None else recovery_points.get(key, 0))
             except (StorageError, FileNotFoundError):
-                if recovery_points is not None and os.path.exists(f"{self._data}/{name}"):
-                    raise  # otherwise, the topic was deleted
-        return names
+                is_same = os.path.exists(f"{self.data}/{name}") and self._identity(name) == identity
+                if recovery_points is not None and is_same:
+                    raise
+            if self._identity(name) == identity:
+                self._identities[name] = identity
+            else:
+                # It was deleted or replaced. Some files may be missing, or be those of another topic.
+                self._forget_directory(name)
+
+    def _identity(self, directory: str) -> bytes | None:
+        try:
+            return Path(self.data, directory, METADATA_FILE).read_bytes()
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+
+    def _forget_directory(self, directory: str) -> None:
+        self._seen = {name for name in self._seen if not name.startswith(f"{directory}/")}
 
     def _partition(self, directory: str, recovery_point: int | None) -> None:
         """Raises CorruptionError if records before `recovery_point` are damaged. The journal has all later ones."""
-        names = sorted(os.listdir(f"{self._data}/{directory}"))
+        names = sorted(os.listdir(f"{self.data}/{directory}"))
         logs = [name for name in names if name.endswith(".log")]
         for name in names:
             if name in logs:
@@ -178,13 +316,13 @@ class _Copy:
                 # A batch that is being written may be incomplete, but only at the end of the last file.
                 is_whole = file.end_offset >= recovery_point if name == logs[-1] else file.source is not None
                 if not is_whole:
-                    raise _damaged(f"{self._data}/{directory}/{name}", file)
+                    raise _damaged(f"{self.data}/{directory}/{name}", file)
             elif not name.endswith(SKIPPED_SUFFIXES):
                 self._file(f"{directory}/{name}")
 
     def _log(self, name: str, *, first_offset: int) -> CopiedFile | None:
         """Copy the batches that are new, and check them. `source` stays None if they end before the file does."""
-        path = f"{self._data}/{name}"
+        path = f"{self.data}/{name}"
         self._disk.forget(path)  # compaction may have replaced the file
         source = self._identify(path)
         if source is None:
@@ -219,33 +357,33 @@ class _Copy:
         """Copy what is committed. A journal is always copied as a whole, because its files are reused."""
         self._seen = {name for name in self._seen if not (name.startswith(f"{directory}/") and name.endswith(".wal"))}
         previous = ""
-        for name, parts in read_committed(ReadOnlyFilesystem(), f"{self._data}/{directory}"):
+        for name, parts in read_committed(ReadOnlyFilesystem(), f"{self.data}/{directory}"):
             self._write(f"{directory}/{name}", parts, is_new=name != previous)
             previous = name
 
     def _metadata(self) -> None:
         """Copy the metadata log. Begins again if a snapshot was taken meanwhile, which deletes the log before it."""
-        failure = StorageError(f"{self._data}/{SNAPSHOT} changes too often to be copied: try again")
+        failure = StorageError(f"{self.data}/{SNAPSHOT} changes too often to be copied: try again")
         for _ in range(ATTEMPTS_MAX):
-            before = self._identify(f"{self._data}/{SNAPSHOT}")
+            before = self._identify(f"{self.data}/{SNAPSHOT}")
             try:
                 self._file(SNAPSHOT)
                 self._journal(METADATA)
-                if self._identify(f"{self._data}/{SNAPSHOT}") == before:
+                if self._identify(f"{self.data}/{SNAPSHOT}") == before:
                     return
             except StorageError as error:
                 failure = error
         raise failure
 
     def _file(self, name: str) -> None:
-        source = self._identify(f"{self._data}/{name}")
+        source = self._identify(f"{self.data}/{name}")
         if source is None:
             return
         known = self.files.get(name)
         self._seen.add(name)
         if known is not None and known.source == source:
             return
-        with open(f"{self._data}/{name}", "rb") as file:
+        with open(f"{self.data}/{name}", "rb") as file:
             self._write(name, iter(lambda: file.read(COPY_BYTES), b""), is_new=True)
         self.files[name].source = source
         os.utime(f"{self._target}/{name}", ns=(source[2], source[2]))
@@ -276,9 +414,6 @@ class _Copy:
         except FileNotFoundError:
             return None
         return stat.st_ino, stat.st_size, stat.st_mtime_ns
-
-    def sync(self) -> None:
-        sync_files(self._target, self.files)
 
 
 class _TargetFile:

@@ -5,6 +5,9 @@
 
 The node of `serve --processes` has others beside it. Their backups are in processes/1, processes/2 and so on. Then the
 format is 2, and the field `processes` has these numbers. Earlier releases refuse such a backup.
+
+`moment_ms` is a time after the segments of all processes were copied, and before their journals. Earlier releases do
+not write it, and ignore it.
 """
 
 from __future__ import annotations
@@ -19,6 +22,7 @@ from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.wal import CorruptionError, OsFile, OsFilesystem, StorageError, write_atomically
 
 FILE_NAME = "backup.json"
+JOURNAL, METADATA = "journal", "metadata"
 FORMAT = 1
 FORMAT_WITH_PROCESSES = 2
 
@@ -30,6 +34,7 @@ class Manifest:
     created_ms: int
     files: Mapping[str, tuple[int, int]]
     processes: Sequence[int] = ()
+    moment_ms: int | None = None
 
 
 def find_processes(data: str) -> list[int]:
@@ -56,6 +61,8 @@ def write_manifest(directory: str, manifest: Manifest) -> None:
     }
     if manifest.processes:
         content["processes"] = list(manifest.processes)
+    if manifest.moment_ms is not None:
+        content["moment_ms"] = manifest.moment_ms
     write_atomically(OsFilesystem(), f"{directory}/{FILE_NAME}", json.dumps(content, indent=1).encode())
 
 
@@ -70,7 +77,8 @@ def read_manifest(directory: str) -> Manifest:
         files = {str(name): (int(size), int(crc)) for name, (size, crc) in content["files"].items()}
         processes = [int(number) for number in content.get("processes", ())]
         cluster_id, node_id, created_ms = content["cluster_id"], content["node_id"], content["created_ms"]
-        return Manifest(str(cluster_id), int(node_id), int(created_ms), files, processes)
+        moment_ms = int(content["moment_ms"]) if "moment_ms" in content else None
+        return Manifest(str(cluster_id), int(node_id), int(created_ms), files, processes, moment_ms)
     except (FileNotFoundError, NotADirectoryError):
         raise StorageError(
             f"{directory} is not a complete backup: {FILE_NAME} is missing. It was interrupted, or is not a backup"

@@ -5,11 +5,19 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 
-from millstream.broker.backup.copying import COPY_BYTES, JOURNAL, METADATA, sync_files
-from millstream.broker.backup.manifest import Manifest, ReadOnlyFilesystem, read_manifest
+from millstream.broker.backup.completeness import (
+    Completeness,
+    CopiedNode,
+    compare,
+    copied_metadata,
+    newest_metadata,
+    some_of,
+)
+from millstream.broker.backup.copying import COPY_BYTES, sync_files
+from millstream.broker.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.controller.mirrors import SetTopicState, decide_mirror_change
@@ -49,15 +57,47 @@ class Checked:
     records: int = 0
     bytes: int = 0
     missing: Sequence[str] = ()
+    completeness: Completeness = field(default_factory=Completeness)
 
 
-def check_backup(backup: str, on_read: Callable[[int], None] = lambda size: None) -> Checked:
-    """Read every file, and check every batch of records.
+def check_backup(
+    backup: str, on_read: Callable[[int], None] = lambda size: None, *, accept_loss: bool = False
+) -> Checked:
+    """Read every file, check every batch of records, and compare the partitions with the metadata.
 
-    Raises StorageError if the backup is incomplete, and CorruptionError with file and position if it is damaged."""
-    manifest = read_manifest(backup)
+    Raises StorageError if the backup is incomplete, CorruptionError with file and position if it is damaged, and
+    UnknownMetadata if it is of a newer version. With `accept_loss`, partitions may lack their records."""
+    parts = _parts(backup)
+    checked = Checked(parts[""], 0)
+    for part, manifest in parts.items():
+        _check_files(f"{backup}{part}", manifest, checked, on_read)
+    nodes = [
+        CopiedNode(f"{backup}{part}", each.node_id, each.files, copied_metadata(f"{backup}{part}", each.files))
+        for part, each in parts.items()
+    ]
+    checked.completeness = compare(newest_metadata(nodes), nodes)
+    if (lost := checked.completeness.lost) and not accept_loss:
+        raise StorageError(
+            f"{backup} is not a complete backup: it lacks records of {some_of(lost)}. They may have moved while it was "
+            "made. Use another backup, or restore the rest with --accept-loss"
+        )
+    return checked
+
+
+def _parts(backup: str) -> dict[str, Manifest]:
+    """The manifest of each process, by what follows the directory of the backup in its path. Process 0 comes first."""
+    first = read_manifest(backup)
+    parts = [f"/{PROCESSES_DIRECTORY}/{number}" for number in first.processes]
+    others = {part: read_manifest(f"{backup}{part}") for part in parts}
+    for part, manifest in others.items():
+        if manifest.moment_ms != first.moment_ms or manifest.cluster_id not in ("", first.cluster_id):
+            raise StorageError(f"{backup}{part} belongs to another backup than {backup}: put the right one back")
+    return {"": first} | others
+
+
+def _check_files(backup: str, manifest: Manifest, checked: Checked, on_read: Callable[[int], None]) -> None:
     directories = {name.partition("/")[0] for name in manifest.files}
-    checked = Checked(manifest, sum(parse_directory_name(name) is not None for name in directories))
+    checked.partitions += sum(parse_directory_name(name) is not None for name in directories)
     for name, (size, crc) in manifest.files.items():
         path = f"{backup}/{name}"
         found = os.path.getsize(path) if os.path.exists(path) else None
@@ -70,13 +110,6 @@ def check_backup(backup: str, on_read: Callable[[int], None] = lambda size: None
             raise CorruptionError(_where_damaged(backup, name))
         checked.bytes += size
         on_read(size)
-    for number in manifest.processes:
-        part = check_backup(f"{backup}/{PROCESSES_DIRECTORY}/{number}", on_read)
-        checked.partitions += part.partitions
-        checked.batches += part.batches
-        checked.records += part.records
-        checked.bytes += part.bytes
-    return checked
 
 
 def _check_log(path: str, size: int, crc: int, checked: Checked) -> None:
@@ -115,7 +148,12 @@ def _where_damaged(backup: str, name: str) -> str:
 
 
 def restore_backup(
-    backup: str, data: str, on_copied: Callable[[int], None] = lambda size: None, *, as_new_cluster: bool = False
+    backup: str,
+    data: str,
+    on_copied: Callable[[int], None] = lambda size: None,
+    *,
+    as_new_cluster: bool = False,
+    accept_loss: bool = False,
 ) -> Checked:
     """Check the backup and copy it to `data`, which must be empty or missing.
 
@@ -127,7 +165,7 @@ def restore_backup(
         raise StorageError(f"{data} is not empty: a backup can only be restored into an empty directory")
     if as_new_cluster:
         require_one_process(backup)
-    checked = check_backup(backup, on_copied)
+    checked = check_backup(backup, on_copied, accept_loss=accept_loss)
     checked.missing = _restore(backup, data, checked.manifest, on_copied, as_new_cluster=as_new_cluster)
     return checked
 

@@ -19,7 +19,7 @@ from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.text import size_text
 
 if TYPE_CHECKING:
-    from millstream.broker.backup import Checked, Recovered
+    from millstream.broker.backup import Checked, Completeness, Recovered
 
 DEFAULT_DATA = "data"
 
@@ -44,8 +44,8 @@ def backup(
     """Copy the data directory of a node, even while it serves clients.
 
     The copy is consistent: it shows all partitions, topics, settings, committed offsets, users and open transactions of
-    this node at one moment. The command checks every batch of records. Run it on the machine of the node, as the same
-    user.
+    this node at one moment. The command checks every batch of records, and fails if a partition is missing. Run it on
+    the machine of the node, as the same user.
 
     \b
     Examples:
@@ -57,13 +57,15 @@ def backup(
     if not os.path.exists(data):
         raise ClientError(f"there is no directory {data}: name the data directory of the node with --data")
     with errors_of_directories(), progress_bar("Copying", total=size_of(data)) as advance:
-        manifest = create_backup(data, directory, advance, bytes_per_second=throttle)
-    size = sum(size for size, _ in manifest.files.values())
+        created = create_backup(data, directory, advance, bytes_per_second=throttle)
+    manifest, size = created.manifest, created.bytes
     show_result(
-        {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size},
+        {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size} | _gaps(created.completeness),
         f"Copied node {manifest.node_id} of cluster {manifest.cluster_id} to {directory} ({size_text(size)}).",
         as_json=as_json,
     )
+    if not as_json:
+        _say_gaps(created.completeness)
 
 
 def restore(
@@ -78,6 +80,9 @@ def restore(
         ),
     ] = False,
     check: Annotated[bool, typer.Option("--check", help="Only check the backup, and restore nothing.")] = False,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Restore the rest of a backup that lacks records of some partitions.")
+    ] = False,
     as_json: Json = False,
 ) -> None:
     """Check a backup, and restore it into an empty data directory.
@@ -99,9 +104,9 @@ def restore(
     what, total = ("Checking", size) if check else ("Restoring", 2 * size)
     with errors_of_directories(), progress_bar(what, total=total) as advance:
         checked = (
-            check_backup(backup, advance)
+            check_backup(backup, advance, accept_loss=accept_loss)
             if check
-            else restore_backup(backup, data, advance, as_new_cluster=as_new_cluster)
+            else restore_backup(backup, data, advance, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
         )
     if as_json:
         show_json(_as_object(checked) | {"restored": not check})
@@ -109,14 +114,41 @@ def restore(
     manifest = checked.manifest
     taken = datetime.fromtimestamp(manifest.created_ms / 1000, UTC)
     partitions, records = counted(checked.partitions, "partition"), counted(checked.records, "record")
+    gaps = checked.completeness
+    verdict = "" if gaps.lost or gaps.behind else " No damage was found."
     say(
         f"Backup of node {manifest.node_id} of cluster {manifest.cluster_id}, from {taken:%Y-%m-%d %H:%M} UTC: "
-        f"{partitions}, {records}, {size_text(checked.bytes)}. No damage was found."
+        f"{partitions}, {records}, {size_text(checked.bytes)}.{verdict}"
     )
+    _say_gaps(gaps)
     if not check:
         say(f"It was restored to {data}. Start the node with node.id={manifest.node_id}.")
     if checked.missing:
         say(f"The node had no replica of {counted(len(checked.missing), 'partition')}, which are now empty.")
+
+
+def _say_gaps(gaps: Completeness) -> None:
+    from millstream.broker.backup import some_of
+
+    for names, what in (
+        (gaps.lost, "Records are missing"),
+        (gaps.behind, "Records may be missing, because this node was not in sync"),
+        (gaps.moving, "Backups of other nodes may not fit this one, because replicas were moving"),
+        (gaps.new, "Empty, because they were being created"),
+        (gaps.elsewhere, "Only on other nodes, which need backups of their own"),
+    ):
+        if names:
+            say(f"{what}: {some_of(names)}.")
+
+
+def _gaps(gaps: Completeness) -> dict[str, object]:
+    return {
+        "lost": gaps.lost,
+        "behind": gaps.behind,
+        "moving": gaps.moving,
+        "new": gaps.new,
+        "elsewhere": gaps.elsewhere,
+    }
 
 
 @contextmanager
@@ -137,7 +169,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "records": checked.records,
         "bytes": checked.bytes,
         "missing": checked.missing,
-    }
+    } | _gaps(checked.completeness)
 
 
 def size_of(directory: str) -> int:

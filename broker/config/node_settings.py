@@ -23,6 +23,8 @@ from millstream.protocol.config_numbers import ConfigType
 
 # Each process connects to all others, and has a copy of the metadata.
 PROCESSES_MAX = 16
+# Process i has the node id of process 0, plus i times this.
+NODE_ID_STEP = 1000
 # In the data directory, and in its backup: those of all processes but the first.
 PROCESSES_DIRECTORY = "processes"
 # The listener between the processes of a single machine. Clients do not use it.

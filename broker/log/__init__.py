@@ -9,6 +9,7 @@ from millstream.broker.log.appending import NOT_PLAIN, AppendResult
 from millstream.broker.log.checkpointing import Checkpoint
 from millstream.broker.log.checkpoints import (
     BOOT_ID,
+    CREATION_IDS,
     MAY_LACK_RECORDS,
     RECOVERY_POINTS,
     TopicIdPartition,
@@ -46,6 +47,7 @@ from millstream.broker.log.validation import AppendOrigin, InvalidRecords, Valid
 
 __all__ = [
     "BOOT_ID",
+    "CREATION_IDS",
     "DELETE_SUFFIX",
     "MAY_LACK_RECORDS",
     "METADATA_FILE",

@@ -21,11 +21,10 @@ from dataclasses import dataclass, field
 
 from millstream.broker.config import BROKER_DEFINITIONS, BrokerConfig, ConfigError, clients_need_login
 from millstream.broker.config.listeners import Listener, first_of_each_name, name_of
-from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, PROCESSES_MAX
+from millstream.broker.config.node_settings import BETWEEN_PROCESSES, NODE_ID_STEP, PROCESSES_DIRECTORY, PROCESSES_MAX
 from millstream.broker.platform.cores import usable_cores
 from millstream.protocol.config_numbers import ConfigSource
 
-NODE_ID_STEP = 1000
 NODE_ID_MAX = 2**31 - 1
 LOOPBACK = "127.0.0.1"
 OF_CONTROLLER = "PROCESSES_CONTROLLER"
