@@ -1,10 +1,11 @@
 """Replicas of new partitions: placement on brokers, validation of manual assignments, and first metadata records.
 
 Brokers are ordered so that neighbours are in different racks and on different machines. The first replica, the
-preferred leader, moves by one broker with each partition, so that all brokers lead equally many. Followers are the next
-brokers in that order whose racks have no replica yet. After each round the followers are shifted by one more. So the
-partitions of one broker have their followers on all others, and a failure spreads its load. Fenced brokers and those
-that are shutting down get replicas only if there are too few others, and are never the preferred leader.
+preferred leader, moves by one broker with each partition, so that all brokers lead equally many. Each follower is in a
+rack that has no replica yet, on the broker that has this place in the fewest partitions of the topic. Of several, the
+next in the order is chosen. When every broker has led one more partition of the topic, the followers are shifted by
+one. So the partitions of one broker have their followers on all others, and a failure spreads its load. Fenced brokers
+and those that are shutting down get replicas only if there are too few others, and are never the preferred leader.
 
 Several brokers may run on one machine (`broker.machine`). It gets a second replica of a partition only if every machine
 has one, because its brokers fail together.
@@ -12,6 +13,7 @@ has one, because its brokers fail together.
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Set
 from operator import itemgetter
@@ -22,6 +24,8 @@ from millstream.broker.metadata import BrokerRegistration, MetadataImage, Partit
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3
+# The placement of a large topic repeats, which saves time, but not within this many partitions.
+PERIOD_MIN = 240
 
 
 def default_replication_factor(image: MetadataImage, config: BrokerConfig) -> int:
@@ -58,31 +62,41 @@ def place_replicas(
         raise KafkaError(ErrorCode.INVALID_REPLICATION_FACTOR, "no registered broker is active: all are fenced")
     inactive = _interleave([broker for broker in brokers if not broker.is_active])
     by_id = {broker.node_id: broker for broker in brokers}
-    # The placement repeats after this many partitions.
-    period = len(active) * max(len(active) - 1, 1)
-    different = [
-        _replicas(active, inactive, by_id, index=shift + first_partition + i, count=replication_factor)
-        for i in range(min(period, partition_count))
-    ]
-    return [different[i % period] for i in range(partition_count)]
+    all_shifts = len(active) * max(len(active) - 1, 1)
+    period = all_shifts * math.ceil(PERIOD_MIN / all_shifts)
+    end = first_partition + partition_count
+    # For each place in the list of replicas: in how many partitions each broker has it.
+    loads = [dict.fromkeys(by_id, 0) for _ in range(replication_factor)]
+    different = []
+    for partition in range(min(period, end)):
+        order = _leader_and_candidates(active, partition, shift)
+        different.append(_replicas(order, inactive, by_id, loads))
+        for load, node_id in zip(loads, different[-1], strict=True):
+            load[node_id] += 1
+    return [different[partition % period] for partition in range(first_partition, end)]
+
+
+def _leader_and_candidates(active: list[int], partition: int, shift: int) -> list[int]:
+    start = (shift + partition) % len(active)
+    others = active[start + 1 :] + active[:start]
+    # Rounds begin with the topic's first partition. One that ended earlier would leave some brokers without followers.
+    rotation = (shift // len(active) + partition // len(active)) % max(len(others), 1)
+    return [active[start], *others[rotation:], *others[:rotation]]
 
 
 def _replicas(
-    active: list[int], inactive: list[int], brokers: Mapping[int, BrokerRegistration], *, index: int, count: int
+    order: list[int], inactive: list[int], brokers: Mapping[int, BrokerRegistration], loads: Sequence[Mapping[int, int]]
 ) -> list[int]:
-    start = index % len(active)
-    leader = active[start]
-    candidates, inactive = active[start + 1 :] + active[:start], list(inactive)
-    rotation = index // len(active) % max(len(candidates), 1)
-    candidates = candidates[rotation:] + candidates[:rotation]
+    leader, candidates, inactive = order[0], order[1:], list(inactive)
     replicas = [leader]
     racks_used, machines_used = {brokers[leader].rack}, {brokers[leader].machine_key}
-    while len(replicas) < count:
-        chosen = _first_on_new_machine(candidates, brokers, machines_used, racks_used)
+    while len(replicas) < len(loads):
+        least_used = sorted(candidates, key=loads[len(replicas)].__getitem__)
+        chosen = _first_on_new_machine(least_used, brokers, machines_used, racks_used)
         if chosen is None:
             # Every rack has a replica: allow all racks again.
             racks_used.clear()
-            chosen = _first_on_new_machine(candidates, brokers, machines_used, racks_used)
+            chosen = _first_on_new_machine(least_used, brokers, machines_used, racks_used)
         if chosen is None:
             chosen = _first_on_new_machine(inactive, brokers, machines_used, racks_used)
         if chosen is None:

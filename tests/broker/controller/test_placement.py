@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from dataclasses import replace
+from itertools import chain
 
 import pytest
 from hypothesis import given
@@ -42,6 +43,29 @@ def test_partitions_have_distinct_replicas_and_brokers_lead_equally_many(
 def test_replicas_are_in_different_racks() -> None:
     for replicas in place(brokers(6, racks=3), 60, 3):
         assert len({node_id % 3 for node_id in replicas}) == 3
+
+
+@given(st.integers(1, 4), st.integers(1, 4), st.data(), st.integers(0, 2**32 - 1))
+def test_brokers_have_equally_many_replicas_when_racks_are_equal(
+    racks: int, each: int, data: st.DataObject, shift: int
+) -> None:
+    some = brokers(racks * each, racks=racks)
+    factor = data.draw(st.integers(1, len(some)))
+    rounds = data.draw(st.integers(1, 4))
+    placed = place(some, len(some) * rounds, factor, shift=shift)
+    assert Counter(chain(*placed)) == {broker.node_id: rounds * factor for broker in some}
+
+
+@pytest.mark.parametrize("shift", range(20))
+def test_brokers_of_a_rack_share_its_replicas_when_racks_differ_in_size(shift: int) -> None:
+    some = [BrokerRegistration(node_id, {}, rack=rack) for node_id, rack in enumerate("aaabb", 1)]
+    assert Counter(chain(*place(some, 60, 2, shift=shift))) == {1: 20, 2: 20, 3: 20, 4: 30, 5: 30}
+
+
+def test_topic_stays_even_when_partitions_are_added_in_small_steps() -> None:
+    some = brokers(6, racks=3)
+    placed = [replicas for first in range(0, 270, 9) for replicas in place(some, 9, 3, first=first, shift=5)]
+    assert set(Counter(chain(*placed)).values()) == {135}
 
 
 def on_machines(machines: int, each: int) -> list[BrokerRegistration]:
