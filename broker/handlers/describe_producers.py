@@ -1,8 +1,12 @@
-"""DescribeProducers (API key 61): the idempotent producers that have written to a partition (KIP-664)."""
+"""DescribeProducers (API key 61): the idempotent producers that have written to a partition (KIP-664).
+
+A follower answers with its own state, so that operators can compare the replicas when a transaction hangs.
+"""
 
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_TOPIC
 from millstream.broker.services import Services
@@ -43,12 +47,7 @@ def _partition(services: Services, context: RequestContext, topic: str, index: i
         return response
     partition = services.partitions.find(topic, index)
     if partition is None:
-        response.error_code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        response.error_message = f"this broker has no replica of {topic}-{index}"
-        return response
-    error = partition.check_leader()
-    if error is not ErrorCode.NONE:
-        response.error_code = error
+        response.error_code, response.error_message = _absence(services, topic, index)
         return response
     for count, producer in enumerate(partition.log.producers(), start=1):
         response.active_producers.append(
@@ -64,3 +63,14 @@ def _partition(services: Services, context: RequestContext, topic: str, index: i
         if count % PRODUCERS_PER_STEP == 0:
             yield
     return response
+
+
+def _absence(services: Services, topic: str, index: int) -> tuple[ErrorCode, str]:
+    """Why this broker cannot describe the partition. Clients retry UNKNOWN_TOPIC_OR_PARTITION until they time out."""
+    if problem := topic_name_problem(topic):
+        return ErrorCode.INVALID_TOPIC_EXCEPTION, problem
+    if services.metadata.image.partition(topic, index) is None:
+        return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{topic}-{index} does not exist"
+    if services.partitions.absence(topic, index) is ErrorCode.KAFKA_STORAGE_ERROR:
+        return ErrorCode.KAFKA_STORAGE_ERROR, f"the replica of {topic}-{index} on this broker is offline"
+    return ErrorCode.NOT_LEADER_OR_FOLLOWER, f"this broker has no replica of {topic}-{index}"

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from confluent_kafka.admin import AdminClient
+from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 from support.faults.cluster_scenario import PROGRESS_TIMEOUT_S
 from support.faults.cluster_scenario import create_topic as create_on_one_node
 from support.faults.wire import Wire, produce_request
@@ -20,6 +21,7 @@ from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, Fet
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from millstream.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
+from millstream.protocol.messages.transaction_states import DescribeProducersRequest, TopicRequest
 
 RACK_AWARE = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 LATEST = -1
@@ -96,6 +98,27 @@ def test_follower_serves_committed_records_to_consumers(cluster: ClusterProcess)
         asked = ListOffsetsTopic(name="read", partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
         listed = wire.call(ListOffsetsRequest(replica_id=-1, topics=[asked]), 7)
         assert listed.topics[0].partitions[0].error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_every_replica_describes_its_producers(cluster: ClusterProcess) -> None:
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    admin.create_topics([NewTopic("producers", 1, replica_assignment=[[1, 2]])])["producers"].result(PROGRESS_TIMEOUT_S)
+    cluster.wait_until_applied()
+    writer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True})
+    for number in range(3):
+        writer.produce("producers", key=str(number), value=b"x")
+    assert writer.flush(PROGRESS_TIMEOUT_S) == 0
+
+    def described(node_id: int, topic: str = "producers", index: int = 0):
+        with wire_to(cluster, node_id) as wire:
+            request = DescribeProducersRequest(topics=[TopicRequest(name=topic, partition_indexes=[index])])
+            return wire.call(request, 0).topics[0].partitions[0]
+
+    assert [state.last_sequence for state in described(1).active_producers] == [2]
+    assert described(2) == described(1)
+    assert described(3).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert described(3, index=1).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    assert described(3, topic="no name").error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
 
 
 def test_consumer_gets_the_replica_in_its_rack_as_preferred(cluster: ClusterProcess) -> None:
