@@ -255,7 +255,7 @@ These concern parts that only Kafka has: {", ".join(meaningless)}.
 
 def compatibility() -> str:
     """The text of docs/reference/compatibility.md."""
-    from millstream.broker.handlers import VERSIONS, docstring_of
+    from millstream.broker.handlers import CONTROLLER_APIS, VERSIONS, docstring_of
     from millstream.broker.schemas import routes
     from millstream.protocol.api_keys import ApiKey
 
@@ -270,6 +270,7 @@ def compatibility() -> str:
                 lists.append(f"**{name}**\n\n" + "\n".join(f"- {item}" for item in items) + "\n")
     telemetry = (ApiKey.GET_TELEMETRY_SUBSCRIPTIONS, ApiKey.PUSH_TELEMETRY)
     absent = [f"{_api_name(key)} ({key.value})" for key in ApiKey if key not in (*VERSIONS, *telemetry)]
+    at_controllers = ", ".join(_api_name(key) for key in sorted(VERSIONS) if key in CONTROLLER_APIS)
     none = "Nothing is missing in these versions.\n"
     registry = "".join(f"- {item}\n" for item in items_of(routes.__doc__ or "", "Unlike Confluent's registry:"))
     return f"""{GENERATED}
@@ -281,6 +282,8 @@ These APIs and versions are advertised to clients. Requests for any other are an
 
 {_table(["Key", "API", "Versions"], rows)}
 If `telemetry.otlp.endpoint` is set, there are also GetTelemetrySubscriptions (71) and PushTelemetry (72), version 0.
+
+A controller's listener serves these to admin clients with `--bootstrap-controller` (KIP-919): {at_controllers}.
 
 ## Missing parts of these APIs
 

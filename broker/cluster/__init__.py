@@ -1,6 +1,7 @@
 """This broker in its cluster: the connection to the active controller, registration, heartbeats and shutdown."""
 
 from millstream.broker.cluster.controller_channel import ControllerChannel, Forwarder
+from millstream.broker.cluster.controller_senders import ControllerSenders
 from millstream.broker.cluster.departures import Departures
 from millstream.broker.cluster.first_users import (
     read_first_cluster_id,
@@ -20,6 +21,7 @@ __all__ = [
     "BrokerLifecycle",
     "ClusterIdentity",
     "ControllerChannel",
+    "ControllerSenders",
     "Departures",
     "Forwarder",
     "Handover",

@@ -41,6 +41,8 @@ PAUSE_S = 0.5
 # A voter with a new disk gets its vote back with the second answer, and sees it in the log a moment later. After this
 # many answers, the node stops asking.
 ANSWERS_WITHOUT_VOTE_MAX = 10
+# A controller that has accepted this node so many times in a row cannot reach it.
+ANSWERS_WITHOUT_LEADER_MAX = 10
 MISSING_VOTE_FILE = "waits-for-vote"
 # RaftMessages: the response has the active controller from this version on.
 LEADER_VERSION = 2
@@ -70,7 +72,9 @@ class QuorumMembership(Protocol):
 
 
 class QuorumJoiner:
-    """Asks the controllers at `addresses`, one after the other, if no leader is known. Runs until it is stopped."""
+    """Asks the controllers at `addresses`, one after the other, if no leader is known. Runs until it is stopped.
+
+    `on_no_messages` is called if a controller keeps accepting this node, and its messages do not arrive."""
 
     def __init__(
         self,
@@ -87,7 +91,10 @@ class QuorumJoiner:
         quorum: QuorumMembership,
         loop: asyncio.AbstractEventLoop,
         connector: PeerConnector,
+        on_no_messages: Callable[[], None],
     ) -> None:
+        self._on_no_messages = on_no_messages
+        self._answers_without_leader = 0
         self._connector = connector
         self._node_id = node_id
         self._directory_id = directory_id
@@ -124,7 +131,9 @@ class QuorumJoiner:
                 self._missing_vote.settle()
             if leader_id is None:
                 await self._find_leader()
-            elif leader_id == self._node_id or not self._must_contact_leader():
+                continue
+            self._answers_without_leader = 0
+            if leader_id == self._node_id or not self._must_contact_leader():
                 self._wait_log.finished(self._loop.time())
                 await self._quorum.members_changed()
             else:
@@ -141,6 +150,9 @@ class QuorumJoiner:
         for address in self._addresses():
             problem = await self._request(address)
             if not problem:
+                self._answers_without_leader += 1
+                if self._answers_without_leader == ANSWERS_WITHOUT_LEADER_MAX:
+                    self._on_no_messages()
                 break
             problems.append(problem)
         else:

@@ -151,6 +151,15 @@ ADMIN = (
     ApiKey.REMOVE_RAFT_VOTER,
 )
 
+# A controller's listener serves these requests to admin clients, and those in ADMIN (KIP-919).
+DESCRIBED_BY_CONTROLLERS = (
+    ApiKey.DESCRIBE_ACLS,
+    ApiKey.DESCRIBE_CONFIGS,
+    ApiKey.DESCRIBE_DELEGATION_TOKEN,
+    ApiKey.LIST_PARTITION_REASSIGNMENTS,
+    ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS,
+)
+
 # They change delegation tokens, which not every client may do.
 TOKENS = (ApiKey.CREATE_DELEGATION_TOKEN, ApiKey.RENEW_DELEGATION_TOKEN, ApiKey.EXPIRE_DELEGATION_TOKEN)
 
@@ -247,13 +256,24 @@ APIS = api_versions.with_apis(
 # The admin requests that brokers forward to the controller.
 FORWARDABLE: dict[int, Api] = {key: _api(key, _handler_of) for key in ADMIN}
 
-# For other nodes.
-CONTROLLER_APIS = api_versions.with_apis(
+# For other nodes. A broker without the controller role serves only these on its port for the metadata log.
+NODE_APIS = api_versions.with_apis(
     {
         key: Api(key, *versions, LazyHandler(partial(_handler_of, key)) if key in RARE else _handler_of(key))
         for key, versions in CONTROLLER_VERSIONS.items()
     },
     Api(PrivateApiKey.FORWARD, *CONTROLLER_VERSIONS[PrivateApiKey.FORWARD], partial(forward.handle, apis=FORWARDABLE)),
+)
+
+# For other nodes, and for admin clients with `bootstrap.controllers`.
+CONTROLLER_APIS = api_versions.with_apis(
+    NODE_APIS,
+    *[APIS[key] for key in (*ADMIN, *DESCRIBED_BY_CONTROLLERS)],
+    Api(
+        ApiKey.DESCRIBE_CLUSTER,
+        *VERSIONS[ApiKey.DESCRIBE_CLUSTER],
+        LazyHandler(lambda: module_of(ApiKey.DESCRIBE_CLUSTER).handle_at_controller),
+    ),
 )
 
 
@@ -262,5 +282,5 @@ async def serve_here(services: Services, request: Request, version: int) -> Resp
     key = request.__schema__.api
     assert key is not None
     context = RequestContext(key, version, 0, internal_session(services.node_id))
-    response: Response = await answer(CONTROLLER_APIS[key], services, context, request)
+    response: Response = await answer(NODE_APIS[key], services, context, request)
     return response

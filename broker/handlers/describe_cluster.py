@@ -1,8 +1,12 @@
 """DescribeCluster (API key 60): the brokers and the controller (KIP-700).
 
-v1 can ask for controllers instead of brokers (KIP-919), which listeners for clients refuse. v2 can include fenced
-brokers (KIP-1073). Tagged fields of this project add what is wrong (`health/findings.py`), and the machines of brokers
-(`metadata/machines.py`).
+v1 can ask for controllers instead of brokers (KIP-919). Only a controller's listener describes them, and it describes
+no brokers. v2 can include fenced brokers (KIP-1073). Tagged fields of this project add what is wrong
+(`health/findings.py`), and the machines of brokers (`metadata/machines.py`).
+
+Unlike Kafka:
+- a controller lists the voters and itself, each with the address that the nodes use. Other controllers without a vote
+  are missing, because controllers do not register.
 """
 
 from __future__ import annotations
@@ -10,7 +14,7 @@ from __future__ import annotations
 from millstream.broker.health.findings import HEALTH_TAG, NODE, Finding, encode_findings
 from millstream.broker.metadata import with_machine
 from millstream.broker.request import RequestContext
-from millstream.broker.security import CLUSTER_ACTION, DESCRIBE_CLUSTER
+from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
 from millstream.broker.services import Services
 from millstream.broker.services.access import authorized_cluster_operations, is_allowed, require
 from millstream.protocol.errors import ErrorCode
@@ -22,6 +26,7 @@ from millstream.protocol.messages.cluster import (
 
 ENDPOINT_BROKER = 1
 ENDPOINT_CONTROLLER = 2
+ENDPOINT_TYPE_MIN_VERSION = 1
 
 
 async def handle(
@@ -36,6 +41,38 @@ async def handle(
     return response
 
 
+def handle_at_controller(
+    services: Services, context: RequestContext, request: DescribeClusterRequest
+) -> DescribeClusterResponse:
+    """The first request of an admin client with `bootstrap.controllers`. As in Kafka, it needs ALTER on the cluster."""
+    require(services, context, ALTER_CLUSTER)
+    if request.endpoint_type != ENDPOINT_CONTROLLER:
+        return _wrong_endpoint_type(context, request, "this is a controller's listener: use --bootstrap-controller")
+    response = DescribeClusterResponse(cluster_id=services.cluster_id, endpoint_type=ENDPOINT_CONTROLLER)
+    if request.include_cluster_authorized_operations:
+        response.cluster_authorized_operations = authorized_cluster_operations(services, context)
+    for node_id in sorted({*services.quorum.configuration.voters, services.node_id}):
+        address = services.members.address_of(node_id)
+        if address is not None:
+            response.brokers.append(DescribeClusterBroker(broker_id=node_id, host=address[0], port=address[1]))
+            if node_id == services.quorum.leader_id:
+                response.controller_id = node_id
+    return response
+
+
+def _wrong_endpoint_type(
+    context: RequestContext, request: DescribeClusterRequest, mismatch: str
+) -> DescribeClusterResponse:
+    if request.endpoint_type not in (ENDPOINT_BROKER, ENDPOINT_CONTROLLER):
+        return DescribeClusterResponse(
+            error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
+            error_message=f"unknown endpoint type {request.endpoint_type}; use 1 for brokers, or 2 for controllers",
+        )
+    knows_types = context.api_version >= ENDPOINT_TYPE_MIN_VERSION
+    code = ErrorCode.MISMATCHED_ENDPOINT_TYPE if knows_types else ErrorCode.INVALID_REQUEST
+    return DescribeClusterResponse(error_code=code, error_message=mismatch)
+
+
 async def _findings(services: Services, context: RequestContext, scope: bytes) -> list[Finding]:
     if scope == NODE:
         return await services.health.findings()
@@ -46,16 +83,8 @@ async def _findings(services: Services, context: RequestContext, scope: bytes) -
 
 
 def _describe(services: Services, context: RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse:
-    if request.endpoint_type == ENDPOINT_CONTROLLER:
-        return DescribeClusterResponse(
-            error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE,
-            error_message="this listener only describes brokers (endpoint type 1), not controllers",
-        )
     if request.endpoint_type != ENDPOINT_BROKER:
-        return DescribeClusterResponse(
-            error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
-            error_message=f"unknown endpoint type {request.endpoint_type}; use 1 for brokers",
-        )
+        return _wrong_endpoint_type(context, request, "this is a broker's listener: use --bootstrap-server")
     view = services.view_of(context.session.listener_name)
     response = DescribeClusterResponse(
         cluster_id=services.cluster_id, controller_id=view.controller_id(services.controller.leader_id)

@@ -85,10 +85,12 @@ def _metadata_partition(services: Services) -> DescribeQuorumResponsePartitionDa
 
 
 def _nodes(services: Services) -> list[Node]:
+    names = services.config.controller_listener_names
+    name = names[0].upper() if names else CONTROLLER_LISTENER
     nodes = []
     for node_id in services.quorum.configuration.voters:
         address = services.members.address_of(node_id)
         if address is not None:
-            listener = Listener(name=CONTROLLER_LISTENER, host=address[0], port=address[1])
+            listener = Listener(name=name, host=address[0], port=address[1])
             nodes.append(Node(node_id=node_id, listeners=[listener]))
     return nodes

@@ -24,7 +24,7 @@ from millstream.broker.metadata import RemoteChange, RemoteSegment, machine_in
 from millstream.broker.request import CloseConnection, RequestContext
 from millstream.broker.security import CLUSTER_ACTION
 from millstream.broker.services import Services
-from millstream.broker.services.access import require
+from millstream.broker.services.access import is_allowed, require
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import (
     AllocateProducerIdsRequest,
@@ -55,7 +55,9 @@ logger = logging.getLogger(__name__)
 def raft_messages(services: Services, context: RequestContext, request: RaftMessagesRequest) -> RaftMessagesResponse:
     """The response only has the cluster id, from v1 on, the active controller, from v2 on, and this process, from v3
     on."""
-    require(services, context, CLUSTER_ACTION)
+    senders = services.controller_senders
+    if senders is None or is_allowed(services, context, CLUSTER_ACTION) or not senders.include(context.session):
+        require(services, context, CLUSTER_ACTION)
     if request.cluster_id is not None and services.cluster_id and request.cluster_id != services.cluster_id:
         # A node is configured with the address of another cluster. Votes of different clusters must not mix.
         return RaftMessagesResponse(error_code=ErrorCode.INCONSISTENT_CLUSTER_ID, cluster_id=services.cluster_id)

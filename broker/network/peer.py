@@ -19,6 +19,7 @@ from typing import TypeVar, cast
 from millstream.broker.config import host_and_port
 from millstream.broker.event_loop.background import growing_pause_s, shared
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.network.connection import client_host
 from millstream.broker.network.peer_link import (
     API_VERSIONS_VERSION,
     NoCommonVersion,
@@ -55,7 +56,7 @@ R = TypeVar("R", bound=Response)
 
 class PeerConnection:
     """`address` is called before each attempt to connect. `on_closed` is called when the other side or a failure ended
-    an open connection, but not after `close`.
+    an open connection, but not after `close`. `on_opened` gets the host and its IP address.
 
     All methods must be called on the event loop's thread.
     """
@@ -67,6 +68,7 @@ class PeerConnection:
         client_id: str,
         loop: asyncio.AbstractEventLoop,
         on_closed: Callable[[], None] = lambda: None,
+        on_opened: Callable[[str, str], None] = lambda host, ip_address: None,
         connect_timeout_s: float = CONNECT_TIMEOUT_S,
         api_versions_timeout_s: float = API_VERSIONS_TIMEOUT_S,
         jitter: Callable[[], float] = random.random,
@@ -77,6 +79,7 @@ class PeerConnection:
         self._client_id = client_id
         self._loop = loop
         self._on_closed = on_closed
+        self._on_opened = on_opened
         self._connect_timeout_s = connect_timeout_s
         self._api_versions_timeout_s = api_versions_timeout_s
         self._jitter = jitter
@@ -191,6 +194,7 @@ class PeerConnection:
         if link.ended.done():
             raise self._failed(f"{host_and_port(*address)} closed the connection at once")
         self._link = link
+        self._on_opened(address[0], client_host(link.peer_name))
         return link
 
     async def _open(self, address: Address) -> PeerLink:
@@ -294,6 +298,8 @@ class PeerConnector:
         self._security = security
         self._loop = loop
         self._jitter = jitter
+        # The IP address at which each host was last reached.
+        self.reached: dict[str, str] = {}
 
     def connection(
         self, address: Callable[[], Address | None], *, client_id: str, on_closed: Callable[[], None] = lambda: None
@@ -304,6 +310,7 @@ class PeerConnector:
             client_id=client_id,
             loop=self._loop,
             on_closed=on_closed,
+            on_opened=self.reached.__setitem__,
             jitter=self._jitter,
             security=self._security,
         )

@@ -16,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from typing import cast
+from typing import Any, cast
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices
 from millstream.broker.network.login_rules import login_step
@@ -82,6 +82,8 @@ class PeerLink(asyncio.Protocol):
         self._in_flight: deque[_Expected] = deque()
         self._reason = "the connection was closed by the other side"
         self.ended: asyncio.Future[None] = loop.create_future()
+        # The socket address of the other node, once the connection is made.
+        self.peer_name: tuple[Any, ...] | None = None
         # None until the other node has answered ApiVersions.
         self.versions: PeerVersions | None = None
 
@@ -149,6 +151,7 @@ class PeerLink(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        self.peer_name = transport.get_extra_info("peername")
 
     def data_received(self, data: bytes) -> None:
         try:

@@ -6,13 +6,16 @@ These services are built and started before the partitions, and stopped after th
 from __future__ import annotations
 
 import base64
+import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from functools import cache
 
 from millstream.broker.cluster import (
     BrokerLifecycle,
     ClusterIdentity,
     ControllerChannel,
+    ControllerSenders,
     Departures,
     Forwarder,
     MissingVote,
@@ -41,12 +44,16 @@ from millstream.broker.partition import ReplicaFiles
 from millstream.broker.services import Services
 from millstream.protocol import Request, Response
 
+logger = logging.getLogger(__name__)
+
 # A broker without the controller role has no controller listener. The leader of the metadata log reaches it here.
 LEARNERS_LISTENER = "METADATA"
 
 
 class MetadataServices:
-    """If not `may_begin_cluster`, this node only joins a cluster that exists already."""
+    """If not `may_begin_cluster`, this node only joins a cluster that exists already.
+
+    `on_unusable_settings` gets the reason why this node can never join its cluster."""
 
     # For requests of this node to its own controller. The node sets it when all services exist.
     services: Services
@@ -60,6 +67,7 @@ class MetadataServices:
         on_joined: Callable[[MetadataImage], Steps[None]],
         on_isolated: Callable[[bool], None],
         on_failure: Callable[[Exception], None],
+        on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
     ) -> None:
         self._core = core
@@ -67,6 +75,7 @@ class MetadataServices:
         self._publisher = publisher = core.publisher
         self._identity = identity
         self._on_failure = on_failure
+        self._on_unusable_settings = on_unusable_settings
         self._may_begin_cluster = may_begin_cluster
         self._bound_ports: Mapping[str, int] = {}
         # Listeners for metadata requests of other nodes.
@@ -75,6 +84,12 @@ class MetadataServices:
         jitter = core.platform.rng.random
         self._connector = PeerConnector(core.loop, jitter=jitter, security=security.security_of_controllers)
         self._broker_connector = PeerConnector(core.loop, jitter=jitter, security=security.security_of_brokers)
+        senders = ControllerSenders(
+            controllers=self._controller_addresses,
+            reached=self._connector.reached,
+            own_principals=cache(security.principals_at_controllers),
+        )
+        self.controller_senders = None if config.is_controller else senders
         self._build_log()
         self._build_controller()
         self.lifecycle = BrokerLifecycle(
@@ -139,6 +154,22 @@ class MetadataServices:
             quorum=self.quorum,
             loop=self._core.loop,
             connector=self._connector,
+            on_no_messages=self._log_does_not_arrive,
+        )
+
+    def _log_does_not_arrive(self) -> None:
+        """A controller has accepted this node for seconds, but no Raft message has come in."""
+        senders = self.controller_senders
+        if senders is not None and senders.refused and not self.services.state.serves_clients:
+            self._on_unusable_settings(
+                f"the controllers connect to this broker as {senders.refused}, which may not send it the metadata: "
+                "add it to super.users"
+            )
+            return
+        logger.warning(
+            "a controller has accepted this node, but its messages do not arrive at %s:%d: check that it can reach "
+            "this address, and that its principal is in super.users if this node has an authorizer",
+            *self._own_address(),
         )
 
     def _build_controller(self) -> None:
@@ -212,6 +243,8 @@ class MetadataServices:
     async def start(self, bound_ports: Mapping[str, int]) -> None:
         """Follow the metadata log, and vote in elections. `bound_ports` maps listener names to ports."""
         self._bound_ports = bound_ports
+        if self._config.controller_listeners:
+            self.members.learn(self._config.node_id, self._own_address())
         await self.quorum.start(self._publisher)
         self._joiner.start()
         if self.quorum.is_leader:
@@ -257,10 +290,17 @@ class MetadataServices:
             return host, self._bound_ports[bound.name]
         return advertised[0].host, advertised[0].port or self._bound_ports[bound.name]
 
+    def _configured_controllers(self) -> list[Address]:
+        servers = [(server.host, server.port) for server in self._config.controller_quorum_bootstrap_servers]
+        return [*self.members.configured.values(), *servers]
+
+    def _controller_addresses(self) -> list[Address]:
+        voters = filter(None, map(self.members.address_of, self.quorum.configuration.voters))
+        return [*self._configured_controllers(), *voters]
+
     def _controllers_to_ask(self) -> list[Address]:
         own = self._own_address()
-        servers = [(server.host, server.port) for server in self._config.controller_quorum_bootstrap_servers]
-        known = [*self.members.configured.values(), *servers, *self._publisher.image.members.values()]
+        known = [*self._configured_controllers(), *self._publisher.image.members.values()]
         return [address for address in dict.fromkeys(known) if address != own]
 
 

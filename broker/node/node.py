@@ -29,7 +29,7 @@ from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.fetching import FetchSessions, ReplicaSessions
-from millstream.broker.handlers import APIS, CONTROLLER_APIS
+from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
@@ -224,7 +224,7 @@ class Node:
             await self._register()
 
     async def _register(self) -> None:
-        """Register with the controller. Waits for one without a time limit, but gives up if the disk fails."""
+        """Register with the controller. Waits for one without a time limit, unless this node fails."""
         joining = asyncio.ensure_future(
             self._metadata_services.join(
                 self.endpoints, self._partitions.files, may_lack_records=self._storage.may_lack_records
@@ -305,6 +305,7 @@ class Node:
             on_joined=self._joined,
             on_isolated=self._set_isolated,
             on_failure=self._storage_failed,
+            on_unusable_settings=self._fail,
             may_begin_cluster=not self._found.must_find_cluster,
         )
         self._meter = build_meter(config)
@@ -379,6 +380,7 @@ class Node:
             ),
             quorum=metadata.quorum,
             members=metadata.members,
+            controller_senders=metadata.controller_senders,
             brokers=metadata.brokers,
             voters=metadata.voters,
             features=metadata.features,
@@ -431,7 +433,8 @@ class Node:
         if self._fault_control is not None:
             apis = self._fault_control.apis(apis)
         self._dispatcher = dispatcher(apis, quotas=self._services.quotas)
-        self._metadata_dispatcher = dispatcher(CONTROLLER_APIS, is_pipelined=True)
+        metadata_apis = CONTROLLER_APIS if self._dynamic_config.static.is_controller else NODE_APIS
+        self._metadata_dispatcher = dispatcher(metadata_apis, is_pipelined=True)
         if self._meter is not None:
             meter = self._meter
             self._admin_port = build_admin_port(

@@ -10,7 +10,7 @@ import hashlib
 import logging
 import os
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING
@@ -176,6 +176,14 @@ class NodeSecurity:
 
     def security_of_controllers(self) -> ClientSecurity:
         return self._to_controllers
+
+    def principals_at_controllers(self) -> Set[str]:
+        """The principal with which this node connects to controllers. Empty if it is that of a certificate."""
+        security = self._config().security_of_controllers()
+        if security is not None and security.uses_sasl:
+            return _own_users(security, security.settings.sasl_mechanism_controller_protocol)
+        has_certificate = security is not None and security.uses_tls and security.settings.ssl_client_auth != "none"
+        return set() if has_certificate else {f"User:{ANONYMOUS}"}
 
     def used_certificates(self) -> list[UsedCertificate]:
         """Those of all listeners, and those with which this node connects to the controllers."""

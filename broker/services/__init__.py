@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from millstream.broker.cluster import ClusterIdentity, Departures, Forwarder, Handover
+from millstream.broker.cluster import ClusterIdentity, ControllerSenders, Departures, Forwarder, Handover
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller import BrokerManager, Controller, DelegationTokenManager, FeatureManager, VoterManager
 from millstream.broker.event_loop.slices import Slices
@@ -87,6 +87,8 @@ class Services:
     security_between_brokers: Callable[[], ClientSecurity] = ClientSecurity
     # Without an authorizer, it decides which senders are other nodes.
     node_users: NodeUsers | None = None
+    # None on a controller.
+    controller_senders: ControllerSenders | None = None
     state: NodeState = field(default_factory=NodeState)
     # How many batches of producers were refused, by error code.
     produce_errors: Counter[int] = field(default_factory=Counter)

@@ -140,7 +140,8 @@ def find_kind(services: Services, context: RequestContext, operation: Operation,
         if resource_type == ResourceType.BROKER_LOGGER or operation is not Operation.ALTER_CONFIGS:
             problem = f"this is broker {services.node_id}; send requests for broker {name!r} to that broker"
             raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
-        if name not in _nodes(services.metadata.image):
+        controllers = map(str, services.quorum.configuration.members())
+        if name not in (*_nodes(services.metadata.image), *controllers):
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"broker {name!r} does not exist")
     return kind
 

@@ -102,6 +102,7 @@ def test_all_unreachable_controllers_are_named_in_one_log_line(caplog: pytest.Lo
             quorum=quorum,
             loop=asyncio.get_running_loop(),
             connector=PeerConnector(asyncio.get_running_loop()),
+            on_no_messages=lambda: pytest.fail("no controller has answered"),
         )
         joiner.start()
         await quorum.has_settled.wait()

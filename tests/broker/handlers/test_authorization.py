@@ -276,12 +276,18 @@ def ask(bootstrap: str, api: Api, version: int, request: Message) -> bytes:
 
 
 @pytest.mark.parametrize("newest", [False, True], ids=["oldest", "newest"])
-@pytest.mark.parametrize("api", [*APIS.values(), *CONTROLLER_APIS.values()], ids=lambda api: api.key.name)
-def test_client_without_permissions_is_denied(secured: Secured, api: Api, newest: bool) -> None:
+@pytest.mark.parametrize(
+    ("listener", "api"),
+    [*(("broker", api) for api in APIS.values()), *(("controller", api) for api in CONTROLLER_APIS.values())],
+    ids=lambda value: value.key.name if isinstance(value, Api) else value,
+)
+def test_client_without_permissions_is_denied(secured: Secured, listener: str, api: Api, newest: bool) -> None:
     assert api.key in DENIED, "check the permissions of this API in its handler, and add its error to this table"
     version = api.max_version if newest else api.min_version
     expected = DENIED[api.key] if newest else DENIED_AT_FIRST.get(api.key, DENIED[api.key])
-    bootstrap = secured.controller if CONTROLLER_APIS.get(api.key) is api else secured.broker.bootstrap
+    if (listener, api.key) == ("controller", ApiKey.DESCRIBE_CLUSTER):
+        expected = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+    bootstrap = secured.controller if listener == "controller" else secured.broker.bootstrap
     answers = [
         ask(bootstrap, api, version, request_for(api, version, topic, secured.topic_id)) for topic in (HIDDEN, MISSING)
     ]
