@@ -74,11 +74,12 @@ def _wrong_endpoint_type(
 
 
 async def _findings(services: Services, context: RequestContext, scope: bytes) -> list[Finding]:
-    if scope == NODE:
-        return await services.health.findings()
     # Imported late: the usual request does not need it.
-    from millstream.broker.services.cluster_health import everything_wrong
+    from millstream.broker.services.cluster_health import everything_wrong, visible_to
 
+    if scope == NODE:
+        findings = await services.health.findings()
+        return findings if is_allowed(services, context, CLUSTER_ACTION) else visible_to(services, context, findings)
     return await everything_wrong(services, context, services.slices)
 
 

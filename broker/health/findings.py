@@ -9,7 +9,7 @@ its tags from 0, so this one starts at 10000. Other brokers ignore it in a reque
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import StrEnum
 
 import msgspec
@@ -46,6 +46,7 @@ class Kind(StrEnum):
     DISK_NEARLY_FULL = "disk_nearly_full"
     DISK_HANGS = "disk_hangs"
     REPLICAS_OFFLINE = "replicas_offline"
+    REPLICAS_STALLED = "replicas_stalled"
     ISOLATED = "isolated"
     CERTIFICATE_INVALID = "certificate_invalid"
     CERTIFICATE_EXPIRES = "certificate_expires"
@@ -58,7 +59,8 @@ class Finding(msgspec.Struct, frozen=True):
     """`problem` and `advice` stay the same while the state lasts, so that they can be labels of a metric.
 
     `node_id` is the only node that needs attention, or NO_NODE. `partitions` are named like `orders-0`. `count` also
-    includes those that the reader may not see. `command` does what the end of `advice` announces."""
+    includes those that the reader may not see. `command` does what the end of `advice` announces. `details` is
+    empty, or has a few words about each of `partitions`."""
 
     # A `Kind`. During an upgrade, other nodes may send kinds that this one does not know.
     kind: str
@@ -69,6 +71,7 @@ class Finding(msgspec.Struct, frozen=True):
     partitions: tuple[str, ...] = ()
     count: int = 0
     command: str = ""
+    details: tuple[str, ...] = ()
 
     @property
     def sentence(self) -> str:
@@ -77,6 +80,8 @@ class Finding(msgspec.Struct, frozen=True):
             return f"{self.problem}."
         about = f"{self.problem} ({self.count:,} partition{'' if self.count == 1 else 's'})"
         names = self.partitions[:NAMED_MAX]
+        if self.details:
+            names = tuple(f"{name} ({detail})" for name, detail in zip(names, self.details, strict=False))
         more = f" and {self.count - len(names):,} more" if self.count > len(names) else ""
         return f"{about}: {', '.join(names)}{more}." if names else f"{about}."
 
@@ -84,6 +89,16 @@ class Finding(msgspec.Struct, frozen=True):
     def text(self) -> str:
         """What is wrong, and what to do."""
         return " ".join(filter(None, (self.sentence, self.advice, self.command)))
+
+
+def naming_only(finding: Finding, may_name: Callable[[str], bool]) -> Finding:
+    """The finding without the partitions of topics that the reader may not see."""
+    kept = [index for index, name in enumerate(finding.partitions) if may_name(name.rpartition("-")[0])]
+    return msgspec.structs.replace(
+        finding,
+        partitions=tuple(finding.partitions[index] for index in kept),
+        details=tuple(finding.details[index] for index in kept if index < len(finding.details)),
+    )
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:

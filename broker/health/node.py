@@ -46,7 +46,8 @@ class NodeState:
 
 
 class NodeHealth:
-    """`offline_count` returns how many partitions of the node could not be opened."""
+    """`offline_count` returns how many partitions of the node could not be opened, and `of_replicas` the findings of
+    the others."""
 
     def __init__(
         self,
@@ -58,6 +59,7 @@ class NodeHealth:
         certificates: Callable[[], Sequence[UsedCertificate]],
         now_ms: Callable[[], int],
         clock_has_jumped: Callable[[], bool] = lambda: False,
+        of_replicas: Callable[[], Iterable[Finding]] = tuple,
     ) -> None:
         self._node_id = node_id
         self._disk = disk
@@ -66,6 +68,7 @@ class NodeHealth:
         self.certificates = certificates
         self._now_ms = now_ms
         self._clock_has_jumped = clock_has_jumped
+        self._of_replicas = of_replicas
         self._logged: frozenset[Finding] = frozenset()
 
     async def findings(self) -> list[Finding]:
@@ -73,6 +76,7 @@ class NodeHealth:
         return [
             *self._of_disk(disk),
             *self._of_partitions(),
+            *self._of_replicas(),
             *self._of_clock(),
             *certificate_findings(self._node_id, self.certificates(), self._now_ms()),
         ]

@@ -5,11 +5,13 @@ These services are built after the metadata services, and stopped before them.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from millstream.broker import replication
 from millstream.broker.durability import Committer, durability_of
 from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.health.findings import Finding
+from millstream.broker.health.replicas import stalled_findings
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.optional_parts import build_tiering
@@ -96,6 +98,10 @@ class PartitionServices:
     def copied_end_offset(self, partition: Partition) -> int | None:
         """Up to where a partition was copied to object storage. None if it is not copied."""
         return None if self.tiering is None else self.tiering.copied_end_offset(partition)
+
+    def findings(self) -> Iterator[Finding]:
+        """What is wrong with the open replicas."""
+        yield from stalled_findings(self.table.node_id, self._replication.stalled)
 
     def start_replication(self, background: BackgroundTasks) -> None:
         """Copy records to other brokers, and to the object store if there is one."""

@@ -42,7 +42,7 @@ def truncate_to_leader(
     if partition.mirror and log.config.compact and offset < log.active.base_offset:
         # Compaction may have removed older values of keys whose newest ones are truncated. So copy the log again. The
         # high watermark may be older than the compaction, and only the active segment was certainly not compacted.
-        offset = log.log_start_offset
+        offset = log.truncation_offset(log.log_start_offset)
     logger.log(
         logging.ERROR if is_loss else logging.INFO,
         "%s: truncating from offset %d to %d, where it diverges from the leader's log%s",
@@ -104,7 +104,7 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
     `FollowerRole.on_stored` is called when that is durable."""
     log = partition.log
     if log.log_start_offset == log.log_end_offset:
-        logger.info("%s: starting at offset %d, as the leader's log does", partition, offset)
+        logger.info("%s: starting at offset %d, where the leader's records begin", partition, offset)
     else:
         logger.warning("%s: deleting all records; the leader's log starts at offset %d, above them", partition, offset)
     if log.config.compact and partition.following is not None:

@@ -9,7 +9,10 @@ One request waits at the leader for new records. If partitions are added meanwhi
 leader then answers the first at once. Nothing polls, and idle partitions cost nothing.
 
 A partition with an error is retried after a back-off, while the others continue. Typical causes are a leader that does
-not know yet that it leads, or a full disk.
+not know yet that it leads, or a full disk. If a partition makes no progress for long, it is reported as stalled.
+
+The leader sends whole batches, and its log may start inside one (DeleteRecords). A follower that has to begin there
+restarts its log at the base offset of that batch, as in Kafka. It then appends the batch and takes the leader's start.
 
 A leader that does not answer is asked again even when no partition follows it any more. The controller may have
 replaced it for that reason, and must learn when it is reachable again.
@@ -80,7 +83,23 @@ FindEarlierRecords = Callable[[Partition, int], Awaitable[EarlierRecords | None]
 class Followed:
     """One partition of a fetcher, and the state of its fetches."""
 
-    __slots__ = ("failures", "fetch_offset", "has_all", "key", "last_request", "partition", "problem", "retry", "role")
+    __slots__ = (
+        "checked_end_offset",
+        "failures",
+        "fetch_offset",
+        "first_response",
+        "has_all",
+        "is_stalled",
+        "key",
+        "last_problem",
+        "last_request",
+        "leader_high_watermark",
+        "partition",
+        "problem",
+        "progress_s",
+        "retry",
+        "role",
+    )
 
     def __init__(self, partition: Partition, role: FollowerRole) -> None:
         self.partition = partition
@@ -95,7 +114,15 @@ class Followed:
         self.failures = 0
         # The last logged problem, so that each is logged once.
         self.problem = ""
+        self.last_problem = ""
         self.retry: asyncio.TimerHandle | None = None
+        # A response that is appended when the log has restarted at its first batch.
+        self.first_response: PartitionData | None = None
+        self.leader_high_watermark = -1
+        # For `find_stalled`: the log's end at the last check, and when it last moved or had no need to.
+        self.checked_end_offset = -1
+        self.progress_s = 0.0
+        self.is_stalled = False
 
     @property
     def is_current(self) -> bool:
@@ -140,7 +167,8 @@ class Fetcher:
         self._session = new_session()
         self._requests_in_flight: dict[asyncio.Task[None], None] = {}
         self._requests = 0
-        self._sent = 0
+        # The numbers of the last request that was sent, and of the last one that was answered.
+        self._sent = self._answered = 0
         # Since when requests have been waiting for a response; None if there are none.
         self._unanswered_since_s: float | None = None
         self._is_send_scheduled = False
@@ -204,6 +232,53 @@ class Fetcher:
     def leader_fenced(self) -> None:
         """The leader was fenced, so no response is expected."""
         self._unanswered_since_s = None
+
+    def find_stalled(self, limit_s: float) -> dict[Partition, str]:
+        """Returns the partitions that have made no progress for `limit_s`, with the reason. Call it periodically."""
+        now_s = self._loop.time()
+        waiting: dict[Followed, str] = {}
+        # With a large backlog, partitions wait for their turn.
+        is_copying_backlog = any(
+            0 <= each.checked_end_offset < each.partition.log.log_end_offset < each.leader_high_watermark
+            for each in self._followed.values()
+        )
+        for followed in self._followed.values():
+            end_offset = followed.partition.log.log_end_offset
+            reason = self._why_waiting(followed, limit_s, is_copying_backlog)
+            if not reason or end_offset != followed.checked_end_offset:
+                followed.checked_end_offset, followed.progress_s = end_offset, now_s
+                if followed.is_stalled:
+                    followed.is_stalled = False
+                    logger.warning("%s: copying from leader %d again", followed.partition, self.leader_id)
+            elif now_s - followed.progress_s >= limit_s:
+                waiting[followed] = f"at offset {end_offset}: {reason}"
+        for followed, reason in waiting.items():
+            if not followed.is_stalled:
+                followed.is_stalled = True
+                logger.warning(
+                    "%s: no progress in copying from leader %d, %s", followed.partition, self.leader_id, reason
+                )
+        return {followed.partition: reason for followed, reason in waiting.items()}
+
+    def _why_waiting(self, followed: Followed, limit_s: float, is_copying_backlog: bool) -> str:
+        """Empty if the partition has all records, or has a good reason to wait."""
+        log = followed.partition.log
+        # A retry that succeeds gets no response if there is nothing new.
+        is_retrying = followed.retry is not None or followed in self._to_fetch or followed.last_request > self._answered
+        if followed.failures and is_retrying:
+            return followed.last_problem
+        if followed in self._storing:
+            return "the disk does not finish a write"
+        if followed in self._restarting:
+            return "the object store does not answer"
+        if self._problem:
+            return self._problem
+        if self.unanswered_s > limit_s + self._limits().bounds.max_wait_ms / 1000:
+            return "the leader does not answer"
+        if log.log_end_offset >= followed.leader_high_watermark or is_copying_backlog:
+            return ""
+        is_throttled = self._throttle is not None and self._throttle.covers(log.topic, log.partition)
+        return "" if is_throttled else "the leader has more records, but sends none"
 
     # --- requests ------------------------------------------------------------------------------------------------
 
@@ -278,6 +353,7 @@ class Fetcher:
             self._loop.call_later(BACKOFF_S_MIN, self._begin_session)
             return
         self._problem = ""
+        self._answered = number
         session.session_id = response.session_id
         self._received(response, number)
 
@@ -334,6 +410,9 @@ class Fetcher:
                 )
                 self._storing.add(followed)
                 return False
+            if data.records and read_batch_header(data.records).base_offset < followed.partition.log.log_end_offset:
+                self._overlaps(followed, data)
+                return False
             if data.records:
                 self._append(followed, data.records)
         except (KafkaError, StorageError) as error:
@@ -351,16 +430,30 @@ class Fetcher:
         try:
             partition.apply_leader_offsets(high_watermark=data.high_watermark, log_start_offset=data.log_start_offset)
             followed.has_all = log.log_end_offset >= data.high_watermark
+            followed.leader_high_watermark = data.high_watermark
         except (KafkaError, StorageError) as error:
             self._back_off(followed, str(error))
             return
         if log.log_start_offset != start_offset and followed not in self._storing:
             self._to_fetch[followed] = None  # the leader waits for this (DeleteRecords)
 
+    def _overlaps(self, followed: Followed, data: PartitionData) -> None:
+        """The first batch of the response begins before the end of this log. Raises KafkaError and StorageError."""
+        log, first = followed.partition.log, read_batch_header(data.records or b"")
+        if followed in self._storing or log.log_end_offset != followed.fetch_offset:
+            return  # the response to an earlier fetch: this log has them already, and fetches again
+        has_only_deleted = log.log_end_offset <= max(log.log_start_offset, data.log_start_offset)
+        if not has_only_deleted or first.last_offset < log.log_end_offset:
+            raise KafkaError(
+                ErrorCode.CORRUPT_MESSAGE,
+                f"leader {self.leader_id} sent a batch with the offsets {first.base_offset} to {first.last_offset}",
+            )
+        restart_at(followed.partition, first.base_offset)
+        followed.first_response = data
+        self._storing.add(followed)
+
     def _append(self, followed: Followed, records: bytes | memoryview) -> None:
         log = followed.partition.log
-        if read_batch_header(records).base_offset < log.log_end_offset:
-            return  # the response to an earlier fetch: this log has them already
         if self._copied_records_of is not None:
             self._append_copied(self._copied_records_of(followed.partition), records)
         else:
@@ -385,6 +478,9 @@ class Fetcher:
     def _stored(self, followed: Followed) -> None:
         if followed not in self._storing or not followed.partition.is_stored:
             return
+        if followed.first_response is not None:
+            self._loop.call_soon(self._append_first, followed)  # not within the callback of the journal
+            return
         self._storing.discard(followed)
         if followed.partition.log.log_end_offset == followed.fetch_offset:
             self._back_off(followed, "the disk refused the fetched records")
@@ -392,6 +488,19 @@ class Fetcher:
             self._to_fetch[followed] = None
         if not self._storing:
             self._send_next()
+
+    def _append_first(self, followed: Followed) -> None:
+        """The log has restarted at the first batch of a response. The leader would refuse a fetch from there."""
+        data, followed.first_response = followed.first_response, None
+        if data is None or followed not in self._storing:
+            return
+        self._storing.discard(followed)
+        self._to_fetch.pop(followed, None)
+        followed.fetch_offset = followed.partition.log.log_end_offset
+        if followed.is_current and self._append_or_truncate(followed, data):
+            self._write_out()
+            self._apply_leader_offsets(followed, data)
+        self._send_next()
 
     def _refused(self, followed: Followed, data: PartitionData) -> None:
         code = ErrorCode(data.error_code)
@@ -425,6 +534,7 @@ class Fetcher:
         """Fetch this partition again after a delay, which grows with each failure."""
         self._to_fetch.pop(followed, None)
         followed.failures += 1
+        followed.last_problem = problem
         if problem != followed.problem and followed.failures >= FAILURES_BEFORE_LOGGING:
             followed.problem = problem
             logger.info("%s: %s", followed.partition, problem)
@@ -433,9 +543,14 @@ class Fetcher:
 
     def _retry(self, followed: Followed) -> None:
         followed.retry = None
-        if self._followed.get(followed.key) is followed:
+        if self._followed.get(followed.key) is not followed:
+            return
+        if followed.partition.is_stored:
             self._to_fetch[followed] = None
             self._send_soon()
+        else:
+            # The batches before an invalid one were appended. A fetch would acknowledge them.
+            followed.retry = self._loop.call_later(BACKOFF_S_MIN, self._retry, followed)
 
 
 async def _journal_synced(copied: CopiedRecords) -> None:

@@ -34,6 +34,8 @@ COPIES = -1
 COPIED_BYTES_MAX = 4 * 1024 * 1024
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
+# How often followers check that they make progress, at most.
+PROGRESS_CHECK_S = 5.0
 # How many partitions are checked in one event-loop iteration.
 PARTITIONS_PER_STEP = 500
 
@@ -76,6 +78,9 @@ class Replication:
         self._unreachable_leaders: frozenset[int] = frozenset()
         self._on_unreachable_leaders: Callable[[frozenset[int]], None] = _no_controller
         self._earlier_records: FindEarlierRecords | None = None
+        # Followers that make no progress, by their leader, with the reason.
+        self.stalled: dict[int, dict[Partition, str]] = {}
+        self._progress_checked_s = loop.time()
         partitions.on_role(self._role_changed)
         partitions.on_isr_change(self._isr_proposals.add)
         publisher.subscribe(self._metadata_updated)
@@ -186,6 +191,17 @@ class Replication:
             if count % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
         self._find_unreachable_leaders()
+        self._find_stalled()
+
+    def _find_stalled(self) -> None:
+        limit_s = self._config().replica_lag_time_max_ms / 1000
+        if self._loop.time() - self._progress_checked_s < min(PROGRESS_CHECK_S, limit_s / 2):
+            return
+        self._progress_checked_s = self._loop.time()
+        self.stalled = {}
+        for (leader_id, _), fetcher in self._fetchers.items():
+            if stalled := fetcher.find_stalled(limit_s):
+                self.stalled.setdefault(leader_id, {}).update(stalled)
 
     def _find_unreachable_leaders(self) -> None:
         """Report leaders that have not answered a fetch for longer than the controller waits for a silent broker.

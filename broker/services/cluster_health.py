@@ -4,11 +4,21 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 from millstream.broker.config import topic_value
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
-from millstream.broker.health.findings import HEALTH_TAG, NODE, Finding, Kind, Severity, findings_in, worst_first
+from millstream.broker.health.findings import (
+    HEALTH_TAG,
+    NODE,
+    Finding,
+    Kind,
+    Severity,
+    findings_in,
+    naming_only,
+    worst_first,
+)
 from millstream.broker.health.quorum import QuorumState, quorum_state
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata.topic_names import CLUSTER_METADATA
@@ -37,7 +47,12 @@ async def everything_wrong(services: Services, context: RequestContext, slices: 
     of_cluster, of_nodes = await asyncio.gather(
         findings_of_cluster(services, context, slices), _findings_of_nodes(services)
     )
-    return worst_first([*of_cluster, *of_nodes])
+    return worst_first([*of_cluster, *visible_to(services, context, of_nodes)])
+
+
+def visible_to(services: Services, context: RequestContext, findings: list[Finding]) -> list[Finding]:
+    """The findings of nodes, which name only the topics that the sender may see."""
+    return [naming_only(each, partial(is_allowed, services, context, DESCRIBE_TOPIC)) for each in findings]
 
 
 async def findings_of_cluster(services: Services, context: RequestContext | None, slices: Slices) -> list[Finding]:

@@ -176,3 +176,19 @@ def test_follower_truncates_to_the_leaders_end_when_it_has_no_epochs() -> None:
         assert follower_node.host.least_end_offset == 3
 
     asyncio.run(scenario())
+
+
+def test_follower_replaces_records_of_an_old_epoch_that_end_where_the_leader_starts_inside_a_batch() -> None:
+    """The leader has forgotten where its epoch began, so it finds no divergence."""
+
+    async def scenario() -> None:
+        loop = asyncio.get_running_loop()
+        leader_node, follower_node = Node({}, loop), Node({1: 3}, loop)
+        leader_node.log.appender.append_as_leader(batch(*[b"new"] * 10), leader_epoch=4, now_ms=NOW_MS)
+        leader_node.write_out()
+        leader_node.log.advance_log_start(3)
+        await follow(leader_node, follower_node)
+        assert (follower_node.log.log_start_offset, follower_node.log.log_end_offset) == (3, 10)
+        assert follower_node.values == leader_node.values
+
+    asyncio.run(scenario())

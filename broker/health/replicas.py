@@ -1,0 +1,40 @@
+"""What is wrong with the replicas that a node has opened."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from millstream.broker.health.findings import Finding, Kind, Severity
+from millstream.broker.partition import Partition
+
+# How many partitions a finding lists. It counts all of them.
+LISTED_MAX = 100
+
+
+def stalled_findings(node_id: int, stalled: Mapping[int, Mapping[Partition, str]]) -> Iterator[Finding]:
+    """`stalled` has the followers that make no progress, by their leader, with the reason."""
+    for leader_id, reasons in sorted(stalled.items()):
+        yield _finding(
+            Kind.REPLICAS_STALLED,
+            Severity.WARNING,
+            f"Node {node_id} makes no progress in copying records from node {leader_id}",
+            "Look at the logs of both nodes, and at the network between them.",
+            node_id,
+            reasons,
+        )
+
+
+def _finding(
+    kind: Kind, severity: Severity, problem: str, advice: str, node_id: int, details: Mapping[Partition, str]
+) -> Finding:
+    listed = sorted(details, key=lambda partition: (partition.topic, partition.index))[:LISTED_MAX]
+    return Finding(
+        kind,
+        severity,
+        problem,
+        advice,
+        node_id,
+        partitions=tuple(map(str, listed)),
+        count=len(details),
+        details=tuple(details[partition] for partition in listed),
+    )
