@@ -1,18 +1,23 @@
-# A small image without a compiler; the broker does not run as root. Build it from the project's root:
+# A small image with compiled parsers, but without a compiler; the broker does not run as root.
+# Build it from the project's root:
 #   docker build -f docker/Dockerfile -t millstream .
-# docs/guides/docker.md names another PYTHON_IMAGE, with which the threads of the broker run in parallel.
+# docs/guides/docker.md names another PYTHON_IMAGE, which has free-threaded Python.
 ARG PYTHON_IMAGE=python:3.12-slim
 FROM $PYTHON_IMAGE AS build
 # For a mirror of PyPI: --build-arg PIP_INDEX_URL=...
 ARG PIP_INDEX_URL
+RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
+# Debian's own Python has its headers in another package.
+RUN [ "$(python -c 'import sys; print(sys.base_prefix)')" != /usr ] || apt-get install --yes --no-install-recommends python3-dev
 WORKDIR /source
-COPY pyproject.toml README.md ./
+COPY pyproject.toml setup.py README.md ./
 COPY protocol protocol
 COPY wal wal
 COPY raft raft
 COPY broker broker
 COPY millstream millstream
-RUN python -m venv /opt/millstream && /opt/millstream/bin/pip install --no-cache-dir .
+RUN python -m venv /opt/millstream && /opt/millstream/bin/pip install --no-cache-dir . \
+    && /opt/millstream/bin/millstream --version | grep 'compiled: yes'
 
 FROM $PYTHON_IMAGE
 RUN groupadd --gid 1000 millstream && useradd --uid 1000 --gid millstream --groups root --home-dir /data millstream

@@ -5,11 +5,15 @@ decoding, encoding compile one function per message class and version
 error_versions     the error codes that older versions of an API do not have
 headers, framing   request and response headers, and the size in front of each message
 records            record batches and the older message sets
+compiled           chooses between the sources of the parsers and their compiled build
 """
 
 from __future__ import annotations
 
+import sys
+
 from millstream.protocol.api_keys import ApiKey
+from millstream.protocol.compiled import IS_COMPILED, CompiledFinder, describe_parsers
 from millstream.protocol.decoding import Decoder, decode, decoder, sliced_decoder
 from millstream.protocol.encoding import (
     Encoder,
@@ -23,7 +27,12 @@ from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.primitives import ZERO_UUID
 from millstream.protocol.schema import Message, Request, Response, Struct
 
+# None of the modules above imports a parser that can be compiled.
+if IS_COMPILED:
+    sys.meta_path.insert(0, CompiledFinder())
+
 __all__ = [
+    "IS_COMPILED",
     "ZERO_UUID",
     "ApiKey",
     "Decoder",
@@ -37,6 +46,7 @@ __all__ = [
     "Struct",
     "decode",
     "decoder",
+    "describe_parsers",
     "encode",
     "encoder",
     "response_encoder",

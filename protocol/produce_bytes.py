@@ -1,25 +1,26 @@
-"""Fast codec for common Produce requests and their success responses. It does not create message objects.
+"""Fast reading of common Produce requests. It does not create message objects.
 
-Creating the objects takes longer than processing the records. The bytes are the same as with the messages of
+Creating the objects takes longer than processing the records. The results are the same as with the messages of
 `protocol.messages.produce`; tests compare both for each version. `read_produce` returns None for requests that are
-malformed or have a transactional id, null records, tagged fields or a topic name of 127 bytes or more. The caller
-then uses the general decoder.
+malformed or have a transactional id, null records, tagged fields, a topic name of 127 bytes or more, or zstd in a
+version that forbids it. The caller then uses the general decoder.
 
     v3–v8     transactional id int16+bytes · acks int16 · timeout int32 · topics int32 · for each: name int16+bytes ·
               partitions int32 · for each: index int32 · records int32+bytes
     v9–v12    the same with compact lengths, and tagged fields after each partition, each topic and the request
     v13       the topic's 16-byte id instead of its name
+
+This module is compiled if possible, with the types in produce_bytes.pxd.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import lru_cache
-from struct import Struct, calcsize, error
+from struct import Struct, error
 
 MIN_VERSION = 3
 # The maximum number of partitions per topic. It limits the size of the cached response layouts.
 PARTITIONS_MAX = 512
+_ZSTD_SINCE = 7
 _FLEXIBLE_SINCE = 9
 _TOPIC_IDS_SINCE = 13
 
@@ -53,12 +54,12 @@ def read_produce(data: bytes, position: int, end: int, version: int) -> ProduceS
     try:
         if version >= _FLEXIBLE_SINCE:
             return _read_flexible(data, position, end, version)
-        return _read_fixed(data, position, end)
+        return _read_fixed(data, position, end, version)
     except (error, IndexError):
         return None
 
 
-def _read_fixed(data: bytes, position: int, end: int) -> ProduceSpans | None:
+def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
     """Read v3 to v8. `data` may continue after `end`, so the final position is compared with it."""
     no_transactional_id, acks, timeout_ms, topic_count, name_size = _HEAD.unpack_from(data, position)
     if no_transactional_id != -1 or topic_count <= 0:
@@ -78,9 +79,11 @@ def _read_fixed(data: bytes, position: int, end: int) -> ProduceSpans | None:
         # Hot: once per partition of every request.
         for _ in range(partition_count):
             index, size = _unpack_partition(data, at)
-            if size <= 0:
+            start = at + 8
+            at = start + size
+            if size <= 0 or (version < _ZSTD_SINCE and _is_zstd(data, start, at)):
                 return None
-            spans.append((index, start := at + 8, at := start + size))
+            spans.append((index, start, at))
         topics.append((topic, spans))
         if at > end:
             return None
@@ -139,6 +142,11 @@ def _compact_length(data: bytes, position: int) -> tuple[int, int]:
     return -1, position
 
 
+def _is_zstd(data: bytes, start: int, end: int) -> bool:
+    """Whether the attributes of the batch in `data[start:end]` name that codec."""
+    return start + 22 < end and data[start + 22] & 7 == 4
+
+
 def read_one_batch(data: bytes, position: int, end: int, version: int) -> OneBatch | None:
     """Like `read_produce`, for a request with one partition. Returns None for all others.
 
@@ -172,128 +180,8 @@ def read_one_batch(data: bytes, position: int, end: int, version: int) -> OneBat
         partition_count, index, size = _unpack_one_partition(data, at)
         if partition_count != 1 or size <= 0 or at + 12 + size != end:
             return None
+        if version < _ZSTD_SINCE and _is_zstd(data, end - size, end):
+            return None
         return acks, timeout_ms, data[name_at:at], index, end - size, end
-    except error:
+    except (error, IndexError):
         return None
-
-
-# Four numbers per partition: index, base offset, log append time, log start offset. The list is flat, so that one
-# call packs all partitions of a topic.
-AppendedNumbers = list[int]
-
-_SIZE_AND_CORRELATION_ID = Struct(">ii")
-# Clients usually repeat requests for the same topics and number of partitions.
-_LAYOUTS_MAX = 256
-
-
-def produce_response(
-    version: int, correlation_id: int, topics: list[tuple[bytes, AppendedNumbers]]
-) -> bytes | bytearray:
-    """The response for successful appends to all partitions, as a complete frame with size and header."""
-    is_flexible = version >= _FLEXIBLE_SINCE
-    if len(topics) == 1:
-        topic, numbers = topics[0]
-        layout, head, size = _one_topic_layout(version, topic, len(numbers) // 4)
-        return _packed(version, layout, (size - 4, correlation_id, head), 8 + len(head), numbers)
-    topic_responses: list[bytes | bytearray] = []
-    for topic, numbers in topics:
-        layout, head = _topic_layout(version, topic, len(numbers) // 4)
-        topic_responses.append(_packed(version, layout, (head,), len(head), numbers))
-    # The end has the throttle time and the tagged fields of the message.
-    head, end = _message_head(is_flexible, len(topics)), _MESSAGE_END[is_flexible]
-    size = 4 + len(head) + sum(map(len, topic_responses)) + len(end)
-    return b"".join((_SIZE_AND_CORRELATION_ID.pack(size, correlation_id), head, *topic_responses, end))
-
-
-def one_batch_response(
-    version: int, correlation_id: int, topic: bytes, index: int, base_offset: int, log_start_offset: int
-) -> bytes:
-    """Like `produce_response`, for one partition without a log append time. Hot."""
-    pack, size, head, tail = _one_batch_layout(version, topic)
-    if version < 5:
-        return pack(size, correlation_id, head, index, base_offset, -1, tail)
-    return pack(size, correlation_id, head, index, base_offset, -1, log_start_offset, tail)
-
-
-@lru_cache(_LAYOUTS_MAX)
-def _one_batch_layout(version: int, topic: bytes) -> tuple[Callable[..., bytes], int, bytes, bytes]:
-    """How to pack the frame, its size field, and the constant bytes before and after the numbers of the partition."""
-    _, head, size = _one_topic_layout(version, topic, 1)
-    numbers = f">ii{len(head)}si2xqq" + ("" if version < 5 else "q")
-    tail = bytes(produce_response(version, 0, [(topic, [0, 0, 0, 0])])[calcsize(numbers) :])
-    return Struct(f"{numbers}{len(tail)}s").pack, size - 4, head, tail
-
-
-def _packed(
-    version: int, layout: Struct, before: tuple[int | bytes, ...], start: int, numbers: AppendedNumbers
-) -> bytes | bytearray:
-    """Pack `before`, which takes `start` bytes, and the partitions. Then set the bytes that `layout` leaves zero."""
-    if version < 8:
-        if version < 5:
-            del numbers[3::4]
-        return layout.pack(*before, *numbers)
-    packed = bytearray(layout.pack(*before, *numbers))
-    count = len(numbers) // 4
-    if version < _FLEXIBLE_SINCE:
-        # No record errors and no error message: an array length of 0 and a string length of -1.
-        end = start + 36 * count
-        packed[start + 34 : end : 36] = packed[start + 35 : end : 36] = b"\xff" * count
-    else:
-        # The same in compact form: an array length of 0 + 1, a string length of -1 + 1, and no tagged fields.
-        packed[start + 30 : start + 33 * count : 33] = b"\1" * count
-    return packed
-
-
-def _message_head(is_flexible: bool, topic_count: int) -> bytes:
-    """The bytes between the correlation id and the first topic: tagged fields of the header, and the topic count."""
-    return b"\0" + _uvarint(topic_count + 1) if is_flexible else _COUNT.pack(topic_count)
-
-
-_MESSAGE_END = {False: bytes(4), True: bytes(5)}
-
-
-@lru_cache(_LAYOUTS_MAX)
-def _one_topic_layout(version: int, topic: bytes, count: int) -> tuple[Struct, bytes, int]:
-    """The layout of a frame with one topic, the constant bytes after the correlation id, and the frame's size."""
-    is_flexible = version >= _FLEXIBLE_SINCE
-    head = _message_head(is_flexible, 1) + _topic_head(version, topic, count)
-    layout = Struct(f">ii{len(head)}s{_partitions_format(version, count)}{len(_MESSAGE_END[is_flexible])}x")
-    return layout, head, layout.size
-
-
-@lru_cache(_LAYOUTS_MAX)
-def _topic_layout(version: int, topic: bytes, count: int) -> tuple[Struct, bytes]:
-    """The layout of a topic in a response, and the constant bytes before its partitions."""
-    head = _topic_head(version, topic, count)
-    return Struct(f">{len(head)}s{_partitions_format(version, count)}"), head
-
-
-def _topic_head(version: int, topic: bytes, count: int) -> bytes:
-    if version < _FLEXIBLE_SINCE:
-        return _NAME_SIZE.pack(len(topic)) + topic + _COUNT.pack(count)
-    if version < _TOPIC_IDS_SINCE:
-        return _uvarint(len(topic) + 1) + topic + _uvarint(count + 1)
-    return topic + _uvarint(count + 1)
-
-
-def _partitions_format(version: int, count: int) -> str:
-    """The format of the partitions.
-
-    The fields are index, error code 0, base offset, log append time, log start offset and those of newer versions.
-    """
-    if version < 5:
-        return "i2xqq" * count
-    if version < 8:
-        return "i2xqqq" * count
-    if version < _FLEXIBLE_SINCE:
-        return "i2xqqq6x" * count
-    return "i2xqqq3x" * count + "x"
-
-
-def _uvarint(value: int) -> bytes:
-    out = bytearray()
-    while value > 127:
-        out.append(value & 127 | 128)
-        value >>= 7
-    out.append(value)
-    return bytes(out)

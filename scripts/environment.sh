@@ -1,5 +1,5 @@
 # Sourced by the other scripts. Creates the virtual environment .venv and installs this project in it. Updates it if
-# pyproject.toml has changed or the checkout was moved.
+# pyproject.toml has changed or the checkout was moved, and compiles the parsers again if their sources have changed.
 
 # Without this, bash goes on if Ctrl-C arrives while a command runs that handles the signal itself.
 trap 'exit 130' INT
@@ -28,30 +28,6 @@ find_python() {
 Install it, or give its path: PYTHON=/path/to/python3.12 $0"
 }
 
-# use_free_threaded_python: from now on, use the environment .venv-free-threaded, if such a Python is installed. The
-# threads of a broker then run in parallel. PYTHON chooses another one. .venv is for the tests, and a link until then, so
-# that .venv/bin/millstream always exists.
-use_free_threaded_python() {
-    local candidate usual="$VENV"
-    # Which pyproject.toml could not be installed with such a Python, so that it is tried only once.
-    local failed="$ROOT/.venv-free-threaded-failed"
-    if [ -n "${PYTHON:-}" ] || cmp -s "$ROOT/pyproject.toml" "$failed"; then
-        return
-    fi
-    for candidate in python3.15t python3.14t; do
-        "$candidate" -c '' 2>/dev/null || continue
-        VENV="$ROOT/.venv-free-threaded"
-        if (PYTHON="$candidate" ensure_environment); then
-            [ -e "$usual" ] || ln -sfn "${VENV##*/}" "$usual"
-            return
-        fi
-        echo "Using an ordinary Python instead of $candidate. To try it again, delete $failed" >&2
-        cp "$ROOT/pyproject.toml" "$failed"
-        rm -rf "$VENV"
-        VENV="$usual"
-    done
-}
-
 # is_current STAMP: whether the installation matches pyproject.toml and the checkout's path, and its Python still works.
 is_current() {
     [ -f "$1" ] && cmp -s "$ROOT/pyproject.toml" "$1" \
@@ -63,11 +39,12 @@ is_current() {
 ensure_environment() {
     local extras="${1:-}"
     local stamp="$VENV/millstream-installed-${extras:-program}"
-    if [ -n "$extras" ] && [ -L "$VENV" ]; then
-        rm "$VENV"  # the link to the environment of free-threaded Python
+    if [ -L "$VENV" ]; then
+        rm "$VENV"  # a link to an environment of free-threaded Python
     fi
     # An environment for the tests includes everything that the program needs.
     if is_current "$stamp" || is_current "$VENV/millstream-installed-test"; then
+        ensure_parsers
         return
     fi
     if [ "$(cat "$VENV/millstream-root" 2>/dev/null)" != "$ROOT" ] || ! "$VENV/bin/python" -c '' 2>/dev/null; then
@@ -79,8 +56,38 @@ install python3-venv"
         printf '%s' "$ROOT" > "$VENV/millstream-root"
     fi
     echo "Installing Millstream${extras:+ and the dependencies of its ${extras}s} in ${VENV##*/} ..." >&2
-    "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --editable "$ROOT${extras:+[$extras]}" >&2 \
-        || fail "the installation failed; see pip's error message above"
+    install_editable "$ROOT${extras:+[$extras]}" || fail "the installation failed; see pip's error message above"
     rm -f "$stamp"  # copies of the environment may share the file by a hard link
     cp "$ROOT/pyproject.toml" "$stamp"
+}
+
+install_editable() {
+    local inputs
+    inputs="$(inputs_of_parsers)"
+    local status=0
+    "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --editable "$@" >&2 || status=$?
+    rm -f "$VENV/millstream-parsers"
+    printf '%s' "$inputs" > "$VENV/millstream-parsers"
+    return "$status"
+}
+
+# inputs_of_parsers: a checksum of the sources that are compiled, and of where the compiler is.
+inputs_of_parsers() {
+    local types
+    {
+        for types in "$ROOT"/protocol/*.pxd "$ROOT"/protocol/*/*.pxd; do
+            cat "$types" "${types%.pxd}.py"
+        done
+        command -v "${CC:-cc}" || true
+    } | cksum
+}
+
+# ensure_parsers: try once to compile them after their inputs have changed. An outdated build never runs, so a failure
+# only costs speed.
+ensure_parsers() {
+    if [ "$(inputs_of_parsers)" != "$(cat "$VENV/millstream-parsers" 2>/dev/null)" ]; then
+        echo "Compiling the parsers ..." >&2
+        install_editable "$ROOT" --no-deps --retries 1 \
+            || echo "Their sources run instead. To try it again, delete $VENV/millstream-parsers" >&2
+    fi
 }

@@ -14,6 +14,7 @@ from millstream.broker.admin.text_format import family, labels, single, summary
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.node import REFUSES_WRITES
 from millstream.broker.security.tls import UsedCertificate
+from millstream.protocol import IS_COMPILED
 
 
 class IdleShare:
@@ -65,6 +66,11 @@ def node_families(sources: MetricsSources, replicas: Replicas, idle: float) -> I
         "millstream_forgotten_producers_total",
         "Idle producers that this node forgot before producer.id.expiration.ms, because there were too many.",
         services.logs.producer_limit.forgotten,
+    )
+    yield from single(
+        "millstream_parsers_compiled",
+        "1 if compiled code reads the records, 0 if its Python sources do, which is slower.",
+        int(IS_COMPILED),
     )
     yield from summary(
         "kafka_log_logflushstats_logflushrateandtimems",

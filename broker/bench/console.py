@@ -10,7 +10,7 @@ from rich.text import Text
 from millstream.broker.bench.load import Second
 from millstream.broker.bench.options import BenchOptions
 from millstream.broker.bench.results import MEBIBYTE, BenchResult
-from millstream.protocol import ErrorCode
+from millstream.protocol import IS_COMPILED, ErrorCode
 
 
 def duration_text(value_us: float) -> str:
@@ -123,6 +123,7 @@ def result_table(result: BenchResult) -> RenderableType:
     if result.generator_us_per_request:
         generator += f", {result.generator_us_per_request:.1f} µs per request"
     table.add_row("Load generator CPU", generator)
+    table.add_row("Parsers on this machine", "compiled" if IS_COMPILED else "not compiled")
     lines: list[RenderableType] = [table]
     lines += [Text(f"{error_name(name)}: {count:,}", style="red") for name, count in result.errors.items()]
     lines += [Text(f"warning: {warning}", style="yellow") for warning in result.warnings]

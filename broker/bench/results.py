@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from millstream.broker.bench.load import LoadResult, Second
 from millstream.broker.bench.options import BenchOptions
 from millstream.broker.bench.verify import Verification
+from millstream.protocol import IS_COMPILED
 
 MEBIBYTE = 1 << 20
 BUSY_LIMIT = 0.9
@@ -160,6 +161,7 @@ class BenchResult:
         fields = asdict(self)
         fields["success_rate_pct"] = self.success_rate_pct
         fields["warnings"] = self.warnings
+        fields["compiled"] = IS_COMPILED
         return fields
 
 

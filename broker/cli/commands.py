@@ -109,7 +109,9 @@ def _not_called() -> None:
 
 def _show_version(wanted: bool) -> None:
     if wanted:
-        print(f"millstream {__version__}")
+        from millstream.protocol import IS_COMPILED
+
+        print(f"millstream {__version__} (compiled: {'yes' if IS_COMPILED else 'no'})")
         raise typer.Exit
 
 

@@ -24,6 +24,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, host_and_port, is_loopback, load_config
 from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY
 from millstream.broker.processes import Started
+from millstream.protocol import IS_COMPILED, describe_parsers
 
 if TYPE_CHECKING:
     from millstream.broker.node.node import Node
@@ -162,7 +163,7 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
     directory = os.path.abspath(config.data_directory)
     guarantee = durability_guarantee(config)
     if as_json:
-        facts = {"bootstrap": bootstrap, "data_directory": directory, "durability": guarantee}
+        facts = {"bootstrap": bootstrap, "data_directory": directory, "durability": guarantee, "compiled": IS_COMPILED}
         if started.console:
             facts["console"] = started.console
         if started.schema_registry:
@@ -170,6 +171,7 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
         print(json.dumps(facts), flush=True)
         return
     print(f"Millstream is ready.\n  bootstrap   {bootstrap}\n  data        {directory}\n  durability  {guarantee}")
+    print(f"  parsers     {describe_parsers()}")
     if started.console:
         print(f"  console     {console_text(config, started.console, in_container=IMAGE_VARIABLE in os.environ)}")
     if started.schema_registry:

@@ -30,6 +30,7 @@ from millstream.broker.log.segment import RELATIVE_OFFSET_MAX, IndexedBatch, Seg
 from millstream.broker.log.validation import AppendOrigin, Validated, validate
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
+    COPIED_BYTES_MAX,
     LOG_OVERHEAD,
     PLAIN_BATCH_BYTES_MIN,
     BatchHeader,
@@ -41,9 +42,6 @@ from millstream.protocol.records import (
     stamp_prefix,
 )
 from millstream.wal import StorageError
-
-# Smaller batches are copied into one buffer: passing many buffers to a system call costs more than the copy.
-COPIED_BYTES_MAX = 8192
 
 # Returned by `append_plain` if the caller must use `append_as_leader`.
 NOT_PLAIN = -1
@@ -189,7 +187,11 @@ class LogAppender:
                 producer_id, producer_epoch, sequence, base_offset, last_offset_delta, timestamp
             ):
                 return NOT_PLAIN
-        self._pending.append(pack_unchecked(base_offset, size - LOG_OVERHEAD, leader_epoch, 2, crc) + checked)
+        unchecked = pack_unchecked(base_offset, size - LOG_OVERHEAD, leader_epoch, 2, crc)
+        if size <= COPIED_BYTES_MAX:
+            self._pending.append(unchecked + checked)
+        else:
+            self._pending += (unchecked, checked)
         self._pending_batches.append((last_offset, size, timestamp))
         self._segment_bytes_left -= size
         self.log_end_offset = last_offset + 1

@@ -16,8 +16,7 @@ from typing import NamedTuple
 
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.primitives import Buffer
-from millstream.protocol.records import BatchHeader, Record, read_records
-from millstream.protocol.records.record import read_record_block
+from millstream.protocol.records import BatchHeader, Record, read_record_block, read_records
 
 DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME = "deliver-at", "deliver-after", "retry_topic-backoff-timestamp"
 _NAMES = tuple(name.encode() for name in (DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME))

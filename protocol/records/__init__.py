@@ -60,13 +60,20 @@ from millstream.protocol.records.control import (
     read_end_transaction_marker,
 )
 from millstream.protocol.records.conversion import convert_down, convert_up
+from millstream.protocol.records.decoding import read_outlines, read_record_block, read_records
 from millstream.protocol.records.legacy import MessageSet, is_legacy, read_message_set, write_message_set
 from millstream.protocol.records.limits import HEADERS_MAX, MESSAGES_MAX, BatchTooLarge
-from millstream.protocol.records.plain_batch import PLAIN_BATCH_BYTES_MAX, PLAIN_BATCH_BYTES_MIN, read_plain_batch
-from millstream.protocol.records.record import Header, Record, read_records
+from millstream.protocol.records.plain_batch import (
+    COPIED_BYTES_MAX,
+    PLAIN_BATCH_BYTES_MAX,
+    PLAIN_BATCH_BYTES_MIN,
+    read_plain_batch,
+)
+from millstream.protocol.records.record import Header, Outline, Record
 
 __all__ = [
     "CONTROL_BIT",
+    "COPIED_BYTES_MAX",
     "HEADERS_MAX",
     "LOG_OVERHEAD",
     "MESSAGES_MAX",
@@ -84,6 +91,7 @@ __all__ = [
     "Header",
     "HeaderFields",
     "MessageSet",
+    "Outline",
     "Record",
     "assemble",
     "build_batch",
@@ -104,7 +112,9 @@ __all__ = [
     "read_control_type",
     "read_end_transaction_marker",
     "read_message_set",
+    "read_outlines",
     "read_plain_batch",
+    "read_record_block",
     "read_records",
     "recompress",
     "restamp_log_append_time",

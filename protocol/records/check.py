@@ -6,14 +6,10 @@ from typing import NamedTuple
 
 from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.batch import RECORD_BATCH_HEADER_SIZE, BatchHeader
-from millstream.protocol.records.fast_walk import walk_records
+from millstream.protocol.records.decoding import read_outlines, read_record_block
 from millstream.protocol.records.limits import HEADERS_MAX
-from millstream.protocol.records.record import read_record_block
 from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_record
-from millstream.protocol.records.walk import walk_record
-
-# `walk_records` is faster for `bytes`. From this mean size of a record on, making a copy costs more than it saves.
-LONG_RECORD_BYTES_MIN = 32 * 1024
+from millstream.protocol.records.walk import walk_records
 
 
 class CheckedRecords(NamedTuple):
@@ -39,34 +35,18 @@ def check_records(
         raise invalid_record(f"a batch cannot have {count} records")
     if header.last_offset_delta != count - 1:
         raise invalid_record(f"{count} records cannot end at offset delta {header.last_offset_delta}")
-    try:
-        if header[1] >= count * LONG_RECORD_BYTES_MIN and not header[5] & 7:
-            data: Buffer = memoryview(buf)[position + RECORD_BATCH_HEADER_SIZE : position + header.size_bytes]
-        else:
-            data = read_record_block(buf, position, header, decompressed_bytes_max)
-        end, low, high, null_keys = walk_records(data, 0, count, headers_max)
-    except IndexError:
-        raise invalid_record("a batch ends inside a record") from None
-    if end != len(data):
-        raise invalid_record(f"{len(data) - end} bytes follow the {count} records of a batch")
+    data: Buffer = memoryview(buf)[position + RECORD_BATCH_HEADER_SIZE : position + header.size_bytes]
+    if header.attributes & 7:
+        data = read_record_block(buf, position, header, decompressed_bytes_max)
+    low, high, null_keys = walk_records(data, 0, len(data), count, headers_max)
     low += header.base_timestamp
     high += header.base_timestamp
     if low < INT64_MIN or high > INT64_MAX:
         raise invalid_record(f"timestamps {low} to {high} have more than 64 bits")
-    return CheckedRecords(count, low, high, null_keys, end)
+    return CheckedRecords(count, low, high, null_keys, len(data))
 
 
 def null_key_indexes(buf: Buffer, position: int, header: BatchHeader, *, decompressed_bytes_max: int) -> list[int]:
     """The indexes of the records without a key, in a batch that `check_records` has accepted."""
-    data = read_record_block(buf, position, header, decompressed_bytes_max)
-    indexes: list[int] = []
-    at = 0
-    try:
-        for index in range(header.record_count):
-            record = walk_record(data, at, index)
-            if record.key_is_null:
-                indexes.append(index)
-            at = record.end
-    except IndexError:
-        raise invalid_record("a batch ends inside a record") from None
-    return indexes
+    outlines = read_outlines(read_record_block(buf, position, header, decompressed_bytes_max), header)
+    return [index for index, (_, _, key, _, _, _) in enumerate(outlines) if key is None]

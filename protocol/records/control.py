@@ -16,7 +16,8 @@ from typing import NamedTuple
 from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.batch import CONTROL_BIT, LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE, BatchHeader
 from millstream.protocol.records.build import build_batch
-from millstream.protocol.records.record import Record, read_records
+from millstream.protocol.records.decoding import read_records
+from millstream.protocol.records.record import Record
 from millstream.protocol.records.varint import invalid_record
 
 _KEY = Struct(">hh")

@@ -6,9 +6,9 @@ from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.batch import iterate_batches, verify_crc
 from millstream.protocol.records.build import build_batch
 from millstream.protocol.records.compression import Compression
+from millstream.protocol.records.decoding import read_records
 from millstream.protocol.records.legacy import read_message_set, write_message_set
 from millstream.protocol.records.limits import MESSAGES_MAX
-from millstream.protocol.records.record import read_records
 from millstream.protocol.records.varint import invalid_record
 
 

@@ -15,3 +15,7 @@ class BatchTooLarge(KafkaError):
 
     def __init__(self, message: str) -> None:
         super().__init__(ErrorCode.MESSAGE_TOO_LARGE, message)
+
+
+def let_other_threads_run() -> None:
+    """For long loops in compiled code. The interpreter passes its lock on when it begins a Python function."""

@@ -1,94 +1,156 @@
-"""Validation of single records: reads each number of a record without copying its fields."""
+"""Validation of all records of a batch. It reads each number, and copies nothing. record.py describes the format.
+
+This module is compiled if possible, with the types in walk.pxd. It must also be fast as Python, where a call takes as
+long as reading three fields. So the usual short numbers are read in place, and only the others by `_read_zigzag`.
+
+Numbers stay in their zigzag form: twice the value if it is not negative, and odd otherwise.
+"""
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from millstream.protocol.primitives import Buffer
-from millstream.protocol.records.limits import HEADERS_MAX, BatchTooLarge
-from millstream.protocol.records.varint import invalid_record, read_varint, read_varlong
+from millstream.protocol.records.limits import BatchTooLarge, let_other_threads_run
+from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_record
+
+_NULL = 1  # the length -1
+_VARINT_BITS, _VARINT_MASK = 32, 0xFFFF_FFFF
+_VARLONG_BITS, _VARLONG_MASK = 64, 0xFFFF_FFFF_FFFF_FFFF
+# Compiled code keeps the interpreter's lock. It offers it to other threads after this many bytes.
+_UNINTERRUPTED_BYTES = 256 * 1024
 
 
-class RecordLayout(NamedTuple):
-    """The positions of a record's fields. `end` is exclusive."""
+def walk_records(data: Buffer, start: int, end: int, count: int, headers_max: int) -> tuple[int, int, int]:
+    """Validate that `data[start:end]` consists of `count` records, with the offset deltas 0, 1, 2, …
 
-    attributes_at: int
-    timestamp_delta: int
-    offset_at: int
-    key_length_at: int
-    key_at: int
-    key_is_null: bool
-    value_length_at: int
-    value_at: int
-    headers_at: int
-    end: int
-
-
-def walk_record(data: Buffer, position: int, offset_delta: int, headers_max: int = HEADERS_MAX) -> RecordLayout:
-    """Validate the record at `position`, which must have `offset_delta`.
-
-    Raises INVALID_RECORD if it is malformed, and IndexError if the data ends inside it.
+    Returns (lowest timestamp delta, highest timestamp delta, number of null keys).
+    Raises INVALID_RECORD for malformed records, and BatchTooLarge for more than `headers_max` headers in a record.
     """
-    size, attributes_at = read_varint(data, position)
-    end = attributes_at + size
-    if size < 0 or end > len(data):
-        raise invalid_record(f"a record of {size} bytes does not fit its batch")
-    timestamp_delta, offset_at = read_varlong(data, attributes_at + 1)
-    delta, key_length_at = read_varint(data, offset_at)
-    if delta != offset_delta:
-        raise invalid_record(f"record {offset_delta} of a batch has offset delta {delta}")
-    key_size, key_at = read_varint(data, key_length_at)
-    value_length_at = key_at if key_size == -1 else _skip(key_size, key_at, end)
-    value_size, value_at = read_varint(data, value_length_at)
-    headers_at = value_at if value_size == -1 else _skip(value_size, value_at, end)
-    at = headers_at + 1
-    if data[headers_at]:
-        at = walk_headers(data, headers_at, end, headers_max)
-    if at != end:
-        raise invalid_record(f"a record of {size} bytes has {size + at - end} bytes of fields")
-    return RecordLayout(
-        attributes_at,
-        timestamp_delta,
-        offset_at,
-        key_length_at,
-        key_at,
-        key_size == -1,
-        value_length_at,
-        value_at,
-        headers_at,
-        end,
-    )
+    assert 0 <= start <= end <= len(data), "the records are inside the data"
+    try:
+        return _walk(data, start, end, count, headers_max)
+    except IndexError:
+        raise invalid_record("a batch ends inside a record") from None
 
 
-def _skip(size: int, position: int, end: int) -> int:
-    """The position after a field of `size` bytes."""
-    if size < 0 or position + size > end:
-        raise invalid_record(f"a field of {size} bytes does not fit its record")
-    return position + size
+def _walk(data: Buffer, at: int, end_of_batch: int, count: int, headers_max: int) -> tuple[int, int, int]:
+    # Hot: once per record. `at` never moves back, so one comparison at the end of a record covers all its fields.
+    low, high, null_keys = INT64_MAX, INT64_MIN, 0
+    previous_timestamp = 0
+    pause_at = at + _UNINTERRUPTED_BYTES
+    for index in range(count):
+        size = data[at]
+        if size < 128:
+            at += 1
+        elif data[at + 1] < 128:
+            size += data[at + 1] * 128 - 128
+            at += 2
+        else:
+            size, at = _read_zigzag(data, at, _VARINT_BITS)
+        end = at + (size >> 1)
+        if size & 1 or end > end_of_batch:
+            raise invalid_record(f"a record of {_signed(size)} bytes does not fit its batch")
+
+        timestamp = data[at + 1]  # after the attributes
+        if timestamp < 128:
+            at += 2
+        else:
+            timestamp, at = _read_zigzag(data, at + 1, _VARLONG_BITS)
+        if timestamp != previous_timestamp or not index:
+            previous_timestamp = timestamp
+            delta = _signed(timestamp)
+            low = delta if delta < low else low
+            high = delta if delta > high else high
+
+        offset = data[at]
+        if offset < 128:
+            at += 1
+        elif data[at + 1] < 128:
+            offset += data[at + 1] * 128 - 128
+            at += 2
+        else:
+            offset, at = _read_zigzag(data, at, _VARINT_BITS)
+        if offset != index + index:
+            raise invalid_record(f"record {index} of a batch has offset delta {_signed(offset)}")
+
+        key = data[at]
+        if key < 128:
+            at += 1
+        else:
+            key, at = _read_zigzag(data, at, _VARINT_BITS)
+        if key == _NULL:
+            null_keys += 1
+        at += key >> 1
+
+        value = data[at]
+        if value < 128:
+            at += 1
+        elif data[at + 1] < 128:
+            value += data[at + 1] * 128 - 128
+            at += 2
+        else:
+            value, at = _read_zigzag(data, at, _VARINT_BITS)
+        if (key & 1 and key != _NULL) or (value & 1 and value != _NULL):
+            raise invalid_record("a key or value has a negative size")
+        at += value >> 1
+
+        at = _walk_headers(data, at, end, headers_max) if data[at] else at + 1
+        if at != end:
+            raise invalid_record(f"a record of {_signed(size)} bytes has {_signed(size) + at - end} bytes of fields")
+        if at > pause_at:
+            pause_at = at + _UNINTERRUPTED_BYTES
+            let_other_threads_run()
+    if at != end_of_batch:
+        raise invalid_record(f"{end_of_batch - at} bytes follow the {count} records of a batch")
+    return low, high, null_keys
 
 
-def walk_headers(data: Buffer, position: int, end: int, headers_max: int) -> int:
-    """Validate the header count at `position` and the headers, up to `end`. Returns the next position."""
-    count, at = read_varint(data, position)
+def _walk_headers(data: Buffer, at: int, end: int, headers_max: int) -> int:
+    """Validate the header count at `at` and the headers. Returns the position after them, which may be beyond `end`."""
+    size = data[at]
+    if size < 128:
+        at += 1
+    else:
+        size, at = _read_zigzag(data, at, _VARINT_BITS)
+    count = size >> 1
     # A header takes at least two bytes.
-    if not 0 <= count <= (end - at) // 2:
-        raise invalid_record(f"{count} headers do not fit their record")
+    if size & 1 or at + count + count > end:
+        raise invalid_record(f"{_signed(size)} headers do not fit their record")
     if count > headers_max:
         raise BatchTooLarge(f"a record has {count} headers, more than {headers_max}")
-    for _ in range(count):
+    while count:
+        count -= 1
         size = data[at]
         if size & 129:
-            size, at = read_varint(data, at)
-            at = _skip(size, at, end)
+            size, at = _read_zigzag(data, at, _VARINT_BITS)
+            if size & 1:
+                raise invalid_record("a header has no key")
+            at += size >> 1
         else:
             at += 1 + (size >> 1)
         size = data[at]
         if size & 129:
-            size, at = read_varint(data, at)
-            if size != -1:
-                at = _skip(size, at, end)
+            size, at = _read_zigzag(data, at, _VARINT_BITS)
+            if size & 1 and size != _NULL:
+                raise invalid_record("the value of a header has a negative size")
+            at += size >> 1
         else:
             at += 1 + (size >> 1)
-    if at > end:
-        raise invalid_record("headers do not fit their record")
     return at
+
+
+def _read_zigzag(data: Buffer, at: int, bits: int) -> tuple[int, int]:
+    """Read a number of any length. Returns its lowest `bits` bits, and the next position."""
+    zigzag = shift = 0
+    while shift < bits:
+        byte = data[at]
+        at += 1
+        zigzag |= (byte & 127) << shift
+        if byte < 128:
+            return zigzag & (_VARINT_MASK if bits == _VARINT_BITS else _VARLONG_MASK), at
+        shift += 7
+    raise invalid_record(f"a varint is longer than its {shift // 7} bytes")
+
+
+def _signed(zigzag: int) -> int:
+    half = zigzag >> 1
+    return -half - 1 if zigzag & 1 else half

@@ -223,11 +223,8 @@ def _has_ended(pid: int, timeout_s: float) -> bool:
 
 
 def free_threaded_python() -> str | None:
-    """A Python without the interpreter's lock that has Millstream's dependencies, or None if there is none.
-
-    `scripts/serve` installs it if it finds such a Python."""
-    installed = Path(__file__).parents[2] / ".venv-free-threaded" / "bin" / "python"
-    return os.environ.get("FREE_THREADED_PYTHON") or (str(installed) if installed.exists() else None)
+    """A Python without the interpreter's lock that has Millstream's dependencies, or None if none is named."""
+    return os.environ.get("FREE_THREADED_PYTHON") or None
 
 
 class Millstream(Server):

@@ -13,19 +13,36 @@ import pytest
 from style.source_files import ROOT
 
 import millstream
+from millstream.protocol import IS_COMPILED
 
 BUILD_TIMEOUT_S = 110
 
 
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A wheel built from the source distribution, so that both are tested. Nothing is downloaded."""
-    built = tmp_path_factory.mktemp("dist")
+    """A wheel that was built without a compiler."""
+    return build_wheel(tmp_path_factory.mktemp("dist"), {"CC": "no-such-compiler"})
+
+
+def build_wheel(built: Path, environment: dict[str, str]) -> Path:
+    """Build it from the source distribution, so that both are tested. Nothing is downloaded."""
     command = [sys.executable, "-m", "build", "--no-isolation", "--outdir", str(built), str(ROOT)]
-    outcome = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S)
+    outcome = subprocess.run(
+        command, env={**os.environ, **environment}, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S
+    )
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
     [found] = built.glob("*.whl")
     return found
+
+
+@pytest.mark.exhaustive
+@pytest.mark.skipif(not IS_COMPILED, reason="needs a C compiler")
+def test_wheel_has_compiled_parsers_when_a_compiler_is_present(tmp_path: Path) -> None:
+    install(build_wheel(tmp_path, {}), tmp_path / "environment")
+
+    version = subprocess.check_output([tmp_path / "environment" / "bin" / "millstream", "--version"], cwd=tmp_path)
+
+    assert version.endswith(b"(compiled: yes)\n")
 
 
 def test_wheel_installs_one_package_with_all_modules(wheel: Path) -> None:
@@ -44,7 +61,7 @@ def test_wheel_installs_one_package_with_all_modules(wheel: Path) -> None:
         sources = {
             path.relative_to(ROOT).as_posix()
             for path in (ROOT / folder).rglob("*")
-            if path.suffix in (".py", ".css", ".js", ".svg")
+            if path.suffix in (".py", ".pxd", ".css", ".js", ".svg")
         }
         assert {f"millstream/{source}" for source in sources} <= installed
 
@@ -65,7 +82,7 @@ def test_command_works_when_the_project_has_modules_of_the_same_names(wheel: Pat
             command, cwd=project, env={**os.environ, "PYTHONPATH": "."}, capture_output=True, text=True, check=True
         ).stdout
 
-    version = f"millstream {millstream.__version__}\n"
+    version = f"millstream {millstream.__version__} (compiled: no)\n"
     assert run(str(environment / "bin" / "millstream"), "--version") == version
     assert run(str(environment / "bin" / "python"), "-m", "millstream", "--version") == version
     assert "topics" in run(str(environment / "bin" / "millstream"), "topics", "list", "--help")

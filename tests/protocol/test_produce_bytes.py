@@ -23,11 +23,11 @@ from millstream.protocol.produce_bytes import (
     MIN_VERSION,
     PARTITIONS_MAX,
     OneBatch,
-    one_batch_response,
-    produce_response,
     read_one_batch,
     read_produce,
 )
+from millstream.protocol.produce_responses import one_batch_response, produce_response
+from millstream.protocol.records import Compression, Record, build_batch
 
 VERSIONS = range(MIN_VERSION, 14)
 TOPIC_ID = bytes(range(16))
@@ -92,6 +92,18 @@ def test_reader_returns_none_when_a_request_is_unusual(version: int) -> None:
     null = request(version)
     null.topic_data[0].partition_data[0].records = None
     assert read(encode(null, version), version) is None
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_readers_return_none_when_the_version_forbids_zstd(version: int) -> None:
+    message = request(version)
+    message.topic_data[0].partition_data[0].records = build_batch(
+        [Record(0, 0, None, b"")], compression=Compression.ZSTD
+    )
+    frame = encode(message, version)
+
+    assert (read(frame, version) is None) == (version < 7)
+    assert (read_one_batch(frame, 0, len(frame), version) is None) == (version < 7)
 
 
 @pytest.mark.parametrize("version", VERSIONS)

@@ -23,7 +23,8 @@ from millstream.broker.services.locating import find_by_id, find_by_name
 from millstream.protocol import decode
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
-from millstream.protocol.produce_bytes import AppendedNumbers, PartitionSpan, produce_response, read_produce
+from millstream.protocol.produce_bytes import PartitionSpan, read_produce
+from millstream.protocol.produce_responses import AppendedNumbers, produce_response
 
 # Allows the connection to start its next produce request. One object is enough: there is nothing to abandon.
 PIPELINED = Deferred()

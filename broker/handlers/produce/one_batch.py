@@ -16,7 +16,8 @@ from millstream.broker.request import Session
 from millstream.broker.security import Authorizer
 from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.produce_bytes import one_batch_response, read_one_batch
+from millstream.protocol.produce_bytes import read_one_batch
+from millstream.protocol.produce_responses import one_batch_response
 
 # (services, response encoder, correlation id, version, acks, timeout in ms): what only `FastProduce` needs
 _Request = tuple[Services, Encoder, int, int, int, int]

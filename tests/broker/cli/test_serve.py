@@ -19,6 +19,7 @@ from support.processes.raw_client import RawClient
 from millstream.broker.cli.app import run
 from millstream.broker.cli.serve import durability_guarantee
 from millstream.broker.config import BrokerConfig
+from millstream.protocol import describe_parsers
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
@@ -37,7 +38,7 @@ def test_serve_prints_address_and_guarantee_and_stops_on_ctrl_c(tmp_path: Path) 
     command += ["--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "zookeeper.connect=x"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
-        lines = [process.stdout.readline() for _ in range(4)]
+        lines = [process.stdout.readline() for _ in range(5)]
         process.send_signal(signal.SIGINT)
         _, errors = process.communicate(timeout=WAIT_S)
     assert lines[0] == "Millstream is ready.\n"
@@ -45,6 +46,7 @@ def test_serve_prints_address_and_guarantee_and_stops_on_ctrl_c(tmp_path: Path) 
     assert not lines[1].strip().endswith(":0")
     assert lines[2].split() == ["data", directory]
     assert "acknowledged records are on disk" in lines[3]
+    assert lines[4].split(maxsplit=1) == ["parsers", f"{describe_parsers()}\n"]
     assert process.returncode == 0, errors
     assert "zookeeper.connect" in errors
     assert "Press Ctrl-C again to stop immediately" in errors

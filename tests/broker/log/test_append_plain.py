@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -74,6 +76,19 @@ def test_fast_path_leaves_the_same_state_as_the_general_path(sent: list[bytes], 
         assert offset == append_generally(general, data)
         if number % write_every == 0:
             assert state(quick) == state(general)
+    assert state(quick) == state(general)
+
+
+@pytest.mark.parametrize("codec", Compression)
+def test_fast_path_stores_large_and_small_batches_like_the_general_path(codec: Compression) -> None:
+    values = [random.Random(size).randbytes(size) for size in (10, 8100, 8200, 20, 100_000)]
+    quick, general = LogOnDisk(), LogOnDisk()
+    for on_disk in (quick, general):
+        append_generally(on_disk, batch(b"first"))
+
+    for data in [batch(value, b"second", compression=codec) for value in values]:
+        assert append_plain(quick, data) == append_generally(general, data)
+
     assert state(quick) == state(general)
 
 

@@ -15,12 +15,11 @@ from millstream.protocol.records import (
     check_records,
     null_key_indexes,
     read_batch_header,
+    read_outlines,
     read_records,
 )
 from millstream.protocol.records.batch import assemble
-from millstream.protocol.records.fast_walk import WalkResult, walk_records
 from millstream.protocol.records.varint import INT64_MAX, INT64_MIN
-from millstream.protocol.records.walk import walk_record
 
 BYTES_MAX = 1 << 26
 
@@ -35,7 +34,7 @@ timestamps = st.integers(0, 2**42) | st.sampled_from([-1, 0, 2**62])
 
 @st.composite
 def produced(draw: st.DrawFn) -> list[Record]:
-    """Records of a producer, with groups of equal ones, which are validated column by column."""
+    """Records of a producer, with groups of equal ones."""
     rows: list[Record] = []
     base = draw(st.integers(0, 2**41))
     for _ in range(draw(st.integers(1, 6))):
@@ -61,25 +60,24 @@ def with_block(block: bytes, count: int = 1) -> bytes:
     return assemble(header._replace(record_count=count, last_offset_delta=count - 1), block)
 
 
-def walk_one_by_one(data: bytes, count: int) -> WalkResult | None:
-    """The result of `walk_record` for all records, or None if it refuses one."""
-    position, deltas, null_keys = 0, [], 0
+def summary_by_decoding(block: bytes, count: int) -> tuple[int, int, int, int, int] | None:
+    """What `check` must return, according to the decoder, or None if that refuses the records."""
+    batch = with_block(block, count)
     try:
-        for index in range(count):
-            record = walk_record(data, position, index)
-            deltas.append(record.timestamp_delta)
-            null_keys += record.key_is_null
-            position = record.end
-    except (KafkaError, IndexError):
+        rows = read_records(batch, 0, read_batch_header(batch), decompressed_bytes_max=BYTES_MAX)
+    except KafkaError:
         return None
-    return position, min(deltas), max(deltas), null_keys
+    stamps = [row.timestamp for row in rows]
+    return count, min(stamps), max(stamps), sum(row.key is None for row in rows), len(block)
 
 
-def walk_fast(data: bytes | memoryview, count: int) -> WalkResult | None:
-    try:
-        return walk_records(data, 0, count)
-    except (KafkaError, IndexError):
-        return None
+def assert_validation_agrees_with_decoding(block: bytes, count: int) -> None:
+    expected = summary_by_decoding(block, count)
+    if expected is None:
+        with refused():
+            check(with_block(block, count))
+    else:
+        assert check(with_block(block, count)) == expected
 
 
 @given(rows=produced(), compression=st.sampled_from(Compression))
@@ -102,28 +100,12 @@ def test_valid_batch_is_accepted_and_summarized(rows: list[Record], compression:
     rows=produced(),
     damage=st.lists(st.tuples(st.floats(0, 1, exclude_max=True), st.integers(0, 255)), max_size=3),
 )
-def test_fast_and_general_validation_return_the_same_result(
-    rows: list[Record], damage: list[tuple[float, int]]
-) -> None:
+def test_validation_accepts_the_same_records_as_decoding(rows: list[Record], damage: list[tuple[float, int]]) -> None:
     block = bytearray(build_batch(rows)[61:])
     for place, byte in damage:
         block[int(place * len(block))] = byte
-    expected = walk_one_by_one(bytes(block), len(rows))
 
-    assert walk_fast(bytes(block), len(rows)) == expected
-    assert walk_fast(memoryview(block), len(rows)) == expected
-
-    batch = with_block(bytes(block), len(rows))
-    if (
-        expected is None
-        or expected[0] != len(block)
-        or not INT64_MIN <= 1000 + expected[1] <= 1000 + expected[2] <= INT64_MAX
-    ):
-        with refused():
-            check(batch)
-    else:
-        size, low, high, null_keys = expected
-        assert check(batch) == (len(rows), 1000 + low, 1000 + high, null_keys, size)
+    assert_validation_agrees_with_decoding(bytes(block), len(rows))
 
 
 @pytest.mark.parametrize("count", [63, 64, 65, 8191, 8192, 8193, 20_000])
@@ -145,7 +127,7 @@ def test_offset_deltas_are_validated_when_they_take_several_bytes(count: int, va
 
 
 @pytest.mark.parametrize("value_bytes", [20, 70])
-def test_fast_and_general_validation_agree_when_one_of_many_equal_records_is_damaged(value_bytes: int) -> None:
+def test_validation_and_decoding_agree_when_one_of_many_records_is_damaged(value_bytes: int) -> None:
     rows = [Record(index, 1000, b"key", b"v" * value_bytes) for index in range(100)]
     block = build_batch(rows)[61:]
     size = len(block) // len(rows)
@@ -154,7 +136,7 @@ def test_fast_and_general_validation_agree_when_one_of_many_equal_records_is_dam
     for position in some_records:
         for bit in (1, 128):
             damaged = block[:position] + bytes([block[position] ^ bit]) + block[position + 1 :]
-            assert walk_fast(damaged, 100) == walk_one_by_one(damaged, 100)
+            assert_validation_agrees_with_decoding(damaged, 100)
 
 
 def test_long_records_are_validated_inside_a_larger_buffer() -> None:
@@ -212,6 +194,8 @@ def test_validation_and_decoding_fail_when_a_record_is_malformed(block: bytes) -
         check(batch)
     with refused():
         read_records(batch, 0, read_batch_header(batch), decompressed_bytes_max=BYTES_MAX)
+    with refused():
+        read_outlines(block, read_batch_header(batch))
 
 
 def test_valid_version_of_the_malformed_records_is_accepted() -> None:

@@ -22,7 +22,7 @@ from millstream.protocol.records import (
 )
 from millstream.protocol.records.batch import assemble
 
-PLAIN_CODECS = (Compression.NONE, Compression.GZIP, Compression.SNAPPY, Compression.LZ4)
+PLAIN_CODECS = tuple(Compression)
 
 
 def test_validation_fails_when_a_record_ends_before_the_batch() -> None:
@@ -37,7 +37,7 @@ def test_validation_fails_when_a_record_ends_before_the_batch() -> None:
     size=st.integers(0, 4000) | st.sampled_from([55, 56, 57, 58, 59, 60, 61, 62, 63, 64, 65, 66, 8117, 8190, 12_000]),
     producer=st.just((-1, -1, -1)) | st.tuples(st.integers(0, 2**62), st.integers(0, 9), st.integers(0, 2**31 - 1)),
 )
-def test_plain_batch_is_accepted_with_and_without_a_cached_layout(
+def test_plain_batch_is_accepted_inside_a_larger_buffer(
     key: bytes | None, size: int, producer: tuple[int, int, int]
 ) -> None:
     producer_id, producer_epoch, sequence = producer
@@ -48,13 +48,12 @@ def test_plain_batch_is_accepted_with_and_without_a_cached_layout(
         base_sequence=sequence,
     )
     behind_others = b"\0" * 7 + batch + b"\1" * 9
-    for _ in range(2):
-        plain = read_plain_batch(behind_others, 7, 7 + len(batch))
-        if len(batch) < PLAIN_BATCH_BYTES_MIN:
-            continue
-        assert plain is not None
-        assert plain[0] == batch[21:]
-        assert plain[2:] == (1000, producer_id, producer_epoch, sequence, 0)
+
+    plain = read_plain_batch(behind_others, 7, 7 + len(batch))
+
+    assert plain is not None
+    assert plain[0] == batch[21:]
+    assert plain[2:] == (1000, producer_id, producer_epoch, sequence, 0)
 
 
 @pytest.mark.parametrize("codec", PLAIN_CODECS[1:])
@@ -129,8 +128,6 @@ def test_plain_batch_is_accepted_by_the_general_validation(
         producer_id=7,
         compression=codec,
     )
-    if len(original) >= PLAIN_BATCH_BYTES_MIN:
-        read_plain_batch(original, 0, len(original))
     try:
         batch = damaged(original, places + header_places, fix_checksum)
     except KafkaError:

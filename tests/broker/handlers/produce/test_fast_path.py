@@ -568,6 +568,8 @@ def break_journal(broker: Broker, partition: Partition) -> None:
 def test_request_with_one_batch_is_answered_as_on_the_general_path_whatever_happens(
     before: list[Disturbance], while_waiting: list[Disturbance], expected: tuple[ErrorCode, int], version: int
 ) -> None:
+    if version < 4 and expected[0] is ErrorCode.KAFKA_STORAGE_ERROR:
+        expected = ErrorCode.NOT_LEADER_OR_FOLLOWER, -1  # these clients do not know the error
     responses = []
     for fast in (True, False):
         with running_broker(fast=fast) as broker:

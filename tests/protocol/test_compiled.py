@@ -1,0 +1,162 @@
+"""The compiled parsers and their sources give the same results, and an outdated build never runs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import threading
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from style.source_files import ROOT
+from support.parsers import installed_parsers, source_parsers
+
+from millstream.protocol import IS_COMPILED, compiled, encode
+from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from millstream.protocol.records import Compression, Record, assemble, build_batch, compress, read_batch_header
+
+INSTALLED, SOURCES = installed_parsers(), source_parsers()
+needs_build = pytest.mark.skipif(not IS_COMPILED, reason="the parsers are not compiled")
+
+FIELDS = st.none() | st.binary(max_size=70) | st.sampled_from([63, 64, 8191, 8192]).map(bytes)
+TIMES = st.integers(0, 100) | st.integers(-(2**61), 2**61)
+RECORDS = st.lists(st.tuples(TIMES, FIELDS, FIELDS, st.lists(st.tuples(st.text(max_size=70), FIELDS), max_size=3)))
+# Single bytes, and the numbers at the limits of 32 and 64 bits.
+PIECES = st.binary(max_size=2) | st.builds(
+    lambda byte, count, last: bytes([byte] * count + [last]),
+    st.sampled_from([0x80, 0xFE, 0xFF]),
+    st.sampled_from([1, 2, 4, 5, 9, 10]),
+    st.sampled_from([0, 1, 0x0F, 0x7F]),
+)
+DAMAGE = st.lists(st.tuples(st.integers(0, 12) | st.integers(0, 400), st.integers(0, 2), PIECES), max_size=3)
+LIMITS = {32: [-(2**31), -1, 0, 1, 2**31 - 1], 64: [-(2**63), -1, 0, 2**63 - 1]}
+HEADER_DAMAGE = st.fixed_dictionaries(
+    {},
+    optional={
+        "base_offset": st.sampled_from(LIMITS[64]),
+        "base_timestamp": st.sampled_from(LIMITS[64]),
+        "record_count": st.sampled_from(LIMITS[32]),
+        "last_offset_delta": st.sampled_from(LIMITS[32]),
+        "attributes": st.integers(0, 127),
+    },
+)
+
+
+def damaged(data, damage):
+    for at, removed, piece in damage:
+        at %= len(data) + 1
+        data = data[:at] + piece + data[at + removed :]
+    return data
+
+
+@needs_build
+@given(
+    rows=RECORDS.filter(bool),
+    codec=st.just(Compression.NONE) | st.sampled_from(Compression),
+    damage=DAMAGE,
+    header_damage=st.just({}) | HEADER_DAMAGE,
+)
+def test_both_return_the_same_result_or_error_for_a_batch(rows, codec, damage, header_damage):
+    valid = build_batch([Record(offset, *fields) for offset, fields in enumerate(rows)])
+    header = read_batch_header(valid)._replace(attributes=codec)._replace(**header_damage)
+    batch = assemble(header, compress(codec, damaged(valid[61:], damage)))
+
+    assert INSTALLED.read_batch(batch) == SOURCES.read_batch(batch)
+
+
+@needs_build
+@given(
+    version=st.integers(3, 13),
+    topics=st.lists(st.lists(st.sampled_from([1, 30, 127, 200]), min_size=1, max_size=3), min_size=1, max_size=2),
+    damage=DAMAGE,
+)
+def test_both_return_the_same_result_for_a_request(version, topics, damage):
+    request = ProduceRequest(acks=1, timeout_ms=100)
+    for sizes in topics:
+        partitions = [PartitionProduceData(index=size, records=b"\4" * size) for size in sizes]
+        request.topic_data.append(TopicProduceData(name="orders", partition_data=partitions))
+    data = damaged(encode(request, version), damage)
+
+    for place in [(data, 0, len(data)), (b"before" + data + bytes(9), 6, 6 + len(data))]:
+        assert INSTALLED.read_request(*place, version) == SOURCES.read_request(*place, version)
+
+
+def test_parsers_are_compiled_when_a_compiler_is_present():
+    """If this fails after a change of their sources, `scripts/test` compiles them again."""
+    compiler = os.environ.get("CC", sysconfig.get_config_var("CC")).split()[0]
+    if not shutil.which(compiler) or not Path(sysconfig.get_path("include"), "Python.h").exists():
+        pytest.skip("needs a C compiler and Python's headers")
+    is_wanted = not os.environ.get(compiled.NO_EXTENSIONS)
+
+    assert {module.__file__.endswith(".so") for module in INSTALLED.modules.values()} == {is_wanted}
+    assert is_wanted == IS_COMPILED
+
+
+def test_every_file_with_types_belongs_to_a_compiled_module():
+    found = {path.relative_to(ROOT / "protocol").with_suffix("").parts for path in (ROOT / "protocol").rglob("*.pxd")}
+
+    assert found == {tuple(module.split(".")) for module in compiled.MODULES}
+
+
+@pytest.mark.parametrize("parser", ["walk", "outlines"])
+def test_other_threads_run_while_a_long_batch_is_read(parser):
+    """The interpreter passes its lock on only in Python code."""
+    batch = build_batch([Record(offset, 0, None, bytes(100_000)) for offset in range(30)])
+    header, block, calls = read_batch_header(batch), batch[61:], []
+
+    def read():
+        sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame.f_code.co_name))
+        if parser == "walk":
+            INSTALLED.walk.walk_records(block, 0, len(block), 30, 0)
+        else:
+            INSTALLED.decoding.read_outlines(block, header)
+
+    reader = threading.Thread(target=read)
+    reader.start()
+    reader.join()
+
+    assert calls.count("let_other_threads_run") >= 10
+
+
+@needs_build
+@pytest.mark.slow
+@pytest.mark.parametrize("change", ["nothing", "records/walk.py", "produce_bytes.pxd", "a missing build"])
+def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
+    others = shutil.ignore_patterns("broker", "raft", "wal", "__pycache__")
+    protocol = shutil.copytree(ROOT / "millstream", tmp_path / "millstream", ignore=others) / "protocol"
+    if change == "a missing build":
+        for build in protocol.glob("produce_bytes.*.so"):
+            build.unlink()
+    elif change != "nothing":
+        (protocol / change).write_text((protocol / change).read_text() + "# changed\n")
+    code = "import millstream.protocol.records.walk as w, millstream.protocol as p; print(w.__file__, p.IS_COMPILED)"
+
+    path, said = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, text=True).split()
+
+    assert Path(path).is_relative_to(protocol)
+    assert (Path(path).suffix, said) == ((".so", "True") if change == "nothing" else (".py", "False"))
+
+
+QUICK = ["protocol/records/test_records_check.py", "protocol/test_produce_bytes.py", "broker/log/test_append_plain.py"]
+
+
+@needs_build
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    "paths", [QUICK, pytest.param(["protocol", "broker/log"], marks=pytest.mark.exhaustive)], ids=["parsers", "all"]
+)
+def test_tests_of_protocol_and_log_pass_with_the_sources(paths):
+    command = [sys.executable, "-m", "pytest", "-q", "-m", "not slow", *[f"tests/{path}" for path in paths]]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
+
+    run = subprocess.run(
+        command, cwd=ROOT, env={**environment, compiled.NO_EXTENSIONS: "1"}, capture_output=True, text=True
+    )
+
+    assert run.returncode == 0, run.stdout + run.stderr

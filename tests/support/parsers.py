@@ -1,0 +1,69 @@
+"""The parsers that can be compiled, and their sources, side by side in one process."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from importlib.util import module_from_spec, spec_from_file_location
+
+from millstream.protocol import KafkaError, compiled
+from millstream.protocol.records import HEADERS_MAX, PLAIN_BATCH_BYTES_MIN, read_batch_header
+
+UNPACKED_BYTES_MAX = 1 << 22
+
+
+class Parsers:
+    """`load` returns the module for a name in `compiled.MODULES`."""
+
+    def __init__(self, load):
+        self.modules = {name: load(name) for name in compiled.MODULES}
+        self.walk = self.modules["records.walk"]
+        self.plain_batch = self.modules["records.plain_batch"]
+        self.decoding = self.modules["records.decoding"]
+        self.produce_bytes = self.modules["produce_bytes"]
+        # The only import of one of them by another.
+        self.plain_batch.walk_records = self.walk.walk_records
+
+    def read_batch(self, batch):
+        """What each parser returns or raises for a batch with a valid length and magic."""
+        header = read_batch_header(batch)
+        inside = b"before" + batch + b"behind"
+        end = len(inside) - 6
+        return {
+            "walk": outcome(self.walk.walk_records, batch, 61, len(batch), header.record_count, HEADERS_MAX),
+            "walk of a view": outcome(self.walk.walk_records, memoryview(inside), 67, end, header.record_count, 2),
+            "plain": len(batch) >= PLAIN_BATCH_BYTES_MIN and outcome(self.plain_batch.read_plain_batch, inside, 6, end),
+            "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
+            "outlines": outcome(self.decoding.read_outlines, batch[61:], header),
+        }
+
+    def read_request(self, data, start, end, version):
+        """What each reader returns for a Produce request."""
+        return {
+            "any": self.produce_bytes.read_produce(data, start, end, version),
+            "one batch": self.produce_bytes.read_one_batch(data, start, end, version),
+        }
+
+
+def installed_parsers():
+    """Those that the broker uses."""
+    return Parsers(lambda name: import_module(f"{compiled.PACKAGE}.{name}"))
+
+
+def source_parsers():
+    return Parsers(lambda name: load_file(name, compiled.stem_of(name) + ".py"))
+
+
+def load_file(name, path):
+    """A module that is not in `sys.modules`."""
+    spec = spec_from_file_location(f"apart.{name}", path)
+    module = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    return module
+
+
+def outcome(function, *arguments, **keywords):
+    """The result, or the type, code and message of a KafkaError. Any other exception is a fault."""
+    try:
+        return function(*arguments, **keywords)
+    except KafkaError as error:
+        return type(error), error.code, error.message
