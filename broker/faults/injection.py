@@ -166,6 +166,8 @@ async def _refuse(rule: FaultRule, serve: Serve, api: Api, services: Any, contex
     if others:
         setattr(refused_request, field, [each for each in topics if each not in others])
     refused = refusal(api, refused_request, rule.error_code, context.api_version)
+    if api.key is ApiKey.PRODUCE and not rule.served:
+        _report_refused_batches(services, refused_request)
     answers = _list_of_answers(refused)
     if not others or answers is None:
         if rule.served:
@@ -179,6 +181,16 @@ async def _refuse(rule: FaultRule, serve: Serve, api: Api, services: Any, contex
     served = [each for each in getattr(response, answers) if not _is_topic(each, rule.topic or "", services)]
     setattr(response, answers, served + getattr(refused, answers))
     return response
+
+
+def _report_refused_batches(services: Any, request: Any) -> None:
+    """A partition learns of these as of those that it refuses itself."""
+    for topic in request.topic_data:
+        for data in topic.partition_data:
+            partitions = services.partitions
+            partition = partitions.find(topic.name, data.index) or partitions.find_by_id(topic.topic_id, data.index)
+            if partition is not None and data.records:
+                partition.log.batch_refused(data.records)
 
 
 def _list_of_answers(response: Any) -> str | None:

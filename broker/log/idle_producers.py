@@ -12,7 +12,7 @@ from __future__ import annotations
 import itertools
 import logging
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 from weakref import WeakValueDictionary
 
@@ -53,11 +53,12 @@ class _Block:
 
 
 class IdleProducers:
-    """`take` returns a producer that writes again."""
+    """`take` returns a producer that writes again. `on_forgotten` gets the largest id of those removed together."""
 
-    __slots__ = ("__weakref__", "_block_of", "_blocks", "_count", "_limit")
+    __slots__ = ("__weakref__", "_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
 
-    def __init__(self) -> None:
+    def __init__(self, on_forgotten: Callable[[int], None]) -> None:
+        self._on_forgotten = on_forgotten
         # Those that became idle first come first.
         self._blocks: dict[_Block, None] = {}
         # Many dictionaries, because a large one stops the event loop whenever it grows.
@@ -123,6 +124,7 @@ class IdleProducers:
         ]
         for producer_id in expired:
             self.take(producer_id)
+            self._on_forgotten(producer_id)
         return len(expired)
 
     def forget_oldest(self) -> int:
@@ -136,6 +138,7 @@ class IdleProducers:
         for producer_id in block.producers.ids():
             del self._block_of[producer_id % INDEXES][producer_id]
         self._count -= len(block.producers)
+        self._on_forgotten(max(block.producers.ids()))
 
 
 class ProducerLimit:

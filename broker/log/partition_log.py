@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 
 from millstream.broker.event_loop.slices import Steps
@@ -50,6 +51,7 @@ from millstream.broker.log.segment import Segment
 from millstream.broker.log.stored_slices import NEVER_STORED
 from millstream.broker.log.synced_entries import SegmentSync
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import peek_batch_header
 from millstream.wal import CorruptionError, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
@@ -539,6 +541,18 @@ class PartitionLog:
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()
+
+    def batch_refused(self, records: Buffer) -> None:
+        """A client's batch was not appended, so the later ones of its producer must wait. See first_batches.py."""
+        states = self._producers.states
+        if states is not None:
+            with suppress(KafkaError):  # not a batch
+                states.batch_refused(peek_batch_header(records, 0))
+
+    def begin_leading(self) -> None:
+        states = self._producers.states
+        if states is not None:
+            states.first_batches.clear()
 
     def share_producer_limit(self, limit: ProducerLimit) -> None:
         self._producers.share(limit)

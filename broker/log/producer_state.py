@@ -4,8 +4,9 @@ Also finds gaps, fenced epochs and open transactions. In Kafka, `ProducerStateMa
 
 | batch | result |
 |---|---|
-| unknown producer id | accepted with any first sequence, because its state may have expired |
-| unknown producer id, transactional, and not the first batch (see `Verification`) | OUT_OF_ORDER_SEQUENCE_NUMBER |
+| unknown producer id | accepted if no earlier batch can follow; unlike Kafka, see first_batches.py |
+| only a marker of this epoch is known, and the batch is transactional | as for an unknown producer id |
+| one of these two, in a transaction with its own epoch, sequence not 0 | OUT_OF_ORDER_SEQUENCE_NUMBER |
 | epoch below the known one | INVALID_PRODUCER_EPOCH |
 | epoch above the known one, sequence not 0 | OUT_OF_ORDER_SEQUENCE_NUMBER |
 | same epoch, first and last sequence of one of the last five batches | duplicate: its old offsets |
@@ -21,6 +22,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.log.first_batches import FirstBatches
 from millstream.broker.log.idle_producers import Expiration, IdleProducers
 from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.producer_entry import NO_OFFSET, ActiveProducer, ProducedBatch, ProducerEntry
@@ -86,11 +88,22 @@ class Verification:
 class ProducerStates:
     """All producers of one partition. `check` validates; `update` and `end_transaction` change the state."""
 
-    __slots__ = ("_checks", "_ongoing", "_unreplicated", "_verifications", "changed", "entries", "idle", "old_until")
+    __slots__ = (
+        "_checks",
+        "_ongoing",
+        "_unreplicated",
+        "_verifications",
+        "changed",
+        "entries",
+        "first_batches",
+        "idle",
+        "old_until",
+    )
 
     def __init__(self, entries: dict[int, ProducerEntry] | None = None) -> None:
         self.entries = entries or {}
-        self.idle = IdleProducers()
+        self.first_batches = FirstBatches()
+        self.idle = IdleProducers(self.first_batches.forgotten)
         ongoing = sorted([(entry.transaction_first_offset, key) for key, entry in self.entries.items()])
         # Producer id -> first offset. Transactions are added in offset order, so the first value is the lowest.
         self._ongoing = {producer_id: first for first, producer_id in ongoing if first != NO_OFFSET}
@@ -167,13 +180,13 @@ class ProducerStates:
         entry = self.entries.get(producer_id) or self.find(producer_id)
         is_transactional = attributes & TRANSACTIONAL_BIT
         if entry is None:
-            if is_transactional:
-                first_sequence = self._check_verified(header).first_sequence
-                if sequence > first_sequence:
-                    raise out_of_order(header, f"the transaction starts at {first_sequence}")
+            self._check_first(header)
             return None
         if epoch == entry.producer_epoch:
             if sequence != entry.next_sequence:
+                if is_transactional and entry.last_offset == NO_OFFSET:
+                    self._check_first(header)  # its batches have expired, or were deleted before this replica began
+                    return None
                 earlier = entry.find(sequence, last_offset_delta)
                 if earlier is None:
                     raise out_of_order(header, f"the next sequence is {entry.next_sequence}")
@@ -189,6 +202,21 @@ class ProducerStates:
         elif entry.transaction_first_offset != NO_OFFSET:
             raise KafkaError(ErrorCode.INVALID_TXN_STATE, f"producer {producer_id} has an open transaction here")
         return None
+
+    def _check_first(self, header: BatchHeader) -> None:
+        """Check a batch of a producer whose next sequence is unknown."""
+        if header.is_transactional:
+            verification = self._check_verified(header)
+            if header.base_sequence > verification.first_sequence:
+                if verification.has_own_epoch:
+                    raise out_of_order(header, "the transaction starts at 0")
+                raise self.first_batches.refuse(header)
+        self.first_batches.check(header)
+
+    def batch_refused(self, header: BatchHeader) -> None:
+        """A client's batch was not appended, for any reason."""
+        if header.producer_id >= 0 and ((entry := self.find(header.producer_id)) is None or entry.last_offset < 0):
+            self.first_batches.refused(header)
 
     def check_coordinator_batch(self, header: BatchHeader) -> None:
         """Check offsets that a group coordinator writes for a transaction. Each of these batches has sequence 0.
@@ -336,6 +364,7 @@ class ProducerStates:
         while self.idle:
             self.idle.forget_oldest()
         self._verifications.clear()
+        self.first_batches.clear()
         self.changed = True
 
     def aborted_entry(self, completed: CompletedTransaction) -> AbortedTransaction:
@@ -420,6 +449,7 @@ class ProducerStates:
         ]
         for producer_id in old:
             del self.entries[producer_id]
+            self.first_batches.forgotten(producer_id)
         expired = len(old) + (yield from self.idle.expire(expiration))
         self.changed |= expired > 0
         return expired

@@ -57,9 +57,13 @@ class LargeBatches:
         """Append a client's batch as soon as it is validated.
 
         Raises KafkaError if the partition accepts none now, or if too many bytes are waiting."""
-        partition.require_append(required_acks=required_acks)
-        if self._waiting_bytes + len(records) > WAITING_BYTES_MAX:
-            raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "too many large batches are waiting for validation")
+        try:
+            partition.require_append(required_acks=required_acks)
+            if self._waiting_bytes + len(records) > WAITING_BYTES_MAX:
+                raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "too many large batches are waiting for validation")
+        except KafkaError:
+            partition.log.batch_refused(records)
+            raise
         self._waiting_bytes += len(records)
         waiting = _Waiting(partition, records, required_acks, on_appended)
         if self.must_append(partition):
@@ -80,6 +84,8 @@ class LargeBatches:
             waiting = self._waiting.popleft()
             outcome = await self._append(waiting)
             self._waiting_bytes -= len(waiting.records)
+            if isinstance(outcome, KafkaError):
+                waiting.partition.log.batch_refused(waiting.records)
             waiting.on_appended(outcome)
 
     async def _append(self, waiting: _Waiting) -> AppendResult | KafkaError:

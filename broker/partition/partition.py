@@ -34,6 +34,7 @@ from millstream.broker.partition.reading import IsolationLevel, PartitionRead, W
 from millstream.broker.partition.writing import RecordWriter, WriterHost
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import BatchTooLarge
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -102,6 +103,7 @@ class Partition:
             role.adopt(assigned, now_ms)
         else:
             self.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+            self.log.begin_leading()
             role = self.leading = LeaderRole(
                 self.log,
                 assigned,
@@ -209,13 +211,19 @@ class Partition:
         They are not durable yet: see `when_committed`, and `PartitionTable.when_durable` for acks=1.
         Raises KafkaError. Raises BatchTooLarge if `LargeBatches` must validate the batch.
         """
-        role = self._role_for_append(origin, required_acks)
         try:
+            role = self._role_for_append(origin, required_acks)
             result = self.log.appender.append_as_leader(
                 records, leader_epoch=role.leader_epoch, now_ms=now_ms, origin=origin, validated=validated
             )
+        except BatchTooLarge:
+            raise  # not a refusal: it comes again from `LargeBatches`
+        except KafkaError:
+            self.log.batch_refused(records)
+            raise
         except StorageError as error:
             self.append_failed()
+            self.log.batch_refused(records)
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
         if not result.is_duplicate:
             self._write_soon()

@@ -10,6 +10,10 @@ Records are appended synchronously, in the order in which the connection receive
 what the request then waits for. If a batch takes long to validate, `LargeBatches` appends it later. The next request of
 the connection waits until then.
 
+Unlike Kafka:
+- a first batch of an unknown producer with a sequence above 0 gets NOT_ENOUGH_REPLICAS, until the producer repeats it
+  as its oldest. Kafka 4.4 stores it at once, and loses an earlier batch that it has overtaken.
+
 Not implemented:
 - compressed batches that unpack to more than 16 MiB and more than a hundred times their size, batches of more than
   250,000 records of a few bytes, and records with more than 100,000 headers: MESSAGE_TOO_LARGE.

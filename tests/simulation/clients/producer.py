@@ -131,7 +131,6 @@ class _PartitionProducer:
         self._in_flight_max = self._rng.randint(1, IN_FLIGHT_MAX)
         self._producer_id, self._epoch, self._next_sequence = -1, 0, 0
         self._unacknowledged: list[_Batch] = []
-        self._is_known = False
 
     async def run(self) -> None:
         producer = self._producer
@@ -180,9 +179,7 @@ class _PartitionProducer:
         await producer.wait_for_leader(self._topic_partition)
         refused: list[str] = []
         under_way: list[tuple[_Batch, Pending]] = []
-        # A partition accepts any sequence as the first of an unknown producer. If the first batch failed and the second
-        # did not, the first one could never be appended. So the first batch is sent alone.
-        for batch in self._unacknowledged if self._is_known else self._unacknowledged[:1]:
+        for batch in self._unacknowledged:
             try:
                 under_way.append((batch, await producer.send(self._topic_partition, batch.records)))
             except NeverSent as error:
@@ -196,16 +193,17 @@ class _PartitionProducer:
                 refused.append(str(error))
                 continue
             if answer.error_code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER):
-                self._unacknowledged.remove(batch)
-                self._is_known = True
+                # As librdkafka does, this takes the earlier batches for stored, too: their sequences came before.
+                while (earlier := self._unacknowledged.pop(0)) is not batch:
+                    producer.history.end_send(earlier.send, Outcome.ACKNOWLEDGED, -1)
                 offset = answer.base_offset if answer.error_code == ErrorCode.NONE else -1
                 producer.history.end_send(batch.send, Outcome.ACKNOWLEDGED, offset)
             else:
                 refused.append(ErrorCode(answer.error_code).name)
-        if refused:
+        if self._unacknowledged:
             producer.forget_leader(self._topic_partition)
             return refused[0]
-        return "the other batches follow" if self._unacknowledged else None
+        return None
 
 
 class NonIdempotentProducer(Producer):

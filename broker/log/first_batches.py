@@ -1,0 +1,79 @@
+"""Decides with which batch an unknown producer may begin in a partition.
+
+A first sequence above 0 has two explanations:
+
+- The batch has overtaken an earlier one, which was refused or went to a former leader. If it were appended, the earlier
+  one could never be, and librdkafka would report that one as delivered (KAFKA-15591).
+- The partition no longer knows the producer: the state has expired, or the topic was created again, restored or
+  mirrored. The batch must be appended. librdkafka dies of OUT_OF_ORDER_SEQUENCE_NUMBER for its oldest batch, and
+  kafkajs and aiokafka repeat that sequence or skip it, but never start again at 0.
+
+The producer knows which is true, and shows it: after a retriable error, it repeats its batches from the oldest one on.
+
+| first batch | result |
+|---|---|
+| sequence 0 | appended |
+| refused before, and no lower sequence has come since | appended: it is the producer's oldest batch |
+| nothing was refused, and this leader has forgotten the producer or a newer one | appended |
+| any other | NOT_ENOUGH_REPLICAS, which all clients retry without a new epoch |
+
+Nothing of this is stored. A new leader starts without it, which costs a forgotten producer one retry.
+"""
+
+from __future__ import annotations
+
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import BatchHeader
+
+# Producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
+PRODUCERS_MAX = 10_000
+# Refused batches of one producer. Only the oldest ones can become its first batch.
+SEQUENCES_MAX = 8
+
+
+class FirstBatches:
+    """What the leader of a partition has seen of producers that have no state there."""
+
+    __slots__ = ("_forgotten_id_max", "_refused")
+
+    def __init__(self) -> None:
+        # By producer id: the epoch, and the first sequences of the refused batches in ascending order.
+        self._refused: dict[int, tuple[int, list[int]]] = {}
+        self._forgotten_id_max = -1
+
+    def check(self, header: BatchHeader) -> None:
+        """Raises KafkaError unless an unknown producer may begin with this batch."""
+        sequence, sequences = header.base_sequence, self._sequences_of(header)
+        is_oldest = sequence in sequences if sequences else header.producer_id <= self._forgotten_id_max
+        if sequence != 0 and not is_oldest:
+            raise self.refuse(header)
+        self._refused.pop(header.producer_id, None)
+
+    def refuse(self, header: BatchHeader) -> KafkaError:
+        """Returns the error that makes the producer repeat its batches."""
+        self.refused(header)
+        return KafkaError(
+            ErrorCode.NOT_ENOUGH_REPLICAS,
+            f"producer {header.producer_id} is unknown here and sent sequence {header.base_sequence}, so earlier "
+            "batches may be missing: it must send its batches again, the oldest first. The replicas are not the cause",
+        )
+
+    def refused(self, header: BatchHeader) -> None:
+        """A batch of an unknown producer was not appended, for any reason. Its later batches must wait for it."""
+        lower = [sequence for sequence in self._sequences_of(header) if sequence < header.base_sequence]
+        if header.producer_id not in self._refused and len(self._refused) >= PRODUCERS_MAX:
+            del self._refused[next(iter(self._refused))]
+        self._refused[header.producer_id] = header.producer_epoch, [*lower, header.base_sequence][:SEQUENCES_MAX]
+
+    def forgotten(self, producer_id: int) -> None:
+        """The state of this producer has expired, or did not fit into the memory."""
+        self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
+
+    def clear(self) -> None:
+        """This replica becomes the leader. It does not know what other brokers have refused."""
+        self._refused.clear()
+        self._forgotten_id_max = -1
+
+    def _sequences_of(self, header: BatchHeader) -> list[int]:
+        epoch, sequences = self._refused.get(header.producer_id, (-1, []))
+        return sequences if epoch == header.producer_epoch else []
