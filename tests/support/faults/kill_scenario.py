@@ -1,4 +1,4 @@
-"""Kills a broker again and again under load from three client libraries. Used by a test and by the soak."""
+"""Kills a broker again and again under load from three client libraries."""
 
 from __future__ import annotations
 

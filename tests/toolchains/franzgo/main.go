@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 )
@@ -33,6 +34,8 @@ type command struct {
 	Transaction string `json:"id"`
 	Pace        int    `json:"pace_ms"`
 	Settings    map[string]string
+	Tag         *int
+	Session     sessionCommand
 }
 
 type record struct {
@@ -76,13 +79,19 @@ func operations() map[string]operation {
 		"cluster":             cluster,
 		"start load":          startLoad,
 		"load report":         reportLoad,
+		"open":                openSession,
+		"send":                inSession((*session).send),
+		"begin":               inSession((*session).begin),
+		"end":                 inSession((*session).end),
+		"poll":                inSession((*session).poll),
+		"commit":              inSession((*session).commit),
+		"close":               inSession((*session).close),
 	}
 }
 
 func main() {
 	known := operations()
 	commands := bufio.NewReaderSize(os.Stdin, 1<<20)
-	responses := json.NewEncoder(os.Stdout)
 	for {
 		line, err := commands.ReadBytes('\n')
 		if err != nil {
@@ -92,15 +101,26 @@ func main() {
 		if err := json.Unmarshal(line, &cmd); err != nil {
 			panic(err)
 		}
-		result, err := known[cmd.Operation](cmd)
-		if err == nil {
-			err = responses.Encode(map[string]any{"result": result})
+		if cmd.Tag != nil {
+			go respond(known[cmd.Operation], cmd)
 		} else {
-			err = responses.Encode(map[string]string{"error": nameOf(err), "message": err.Error()})
+			respond(known[cmd.Operation], cmd)
 		}
-		if err != nil {
-			panic(err)
-		}
+	}
+}
+
+var responding sync.Mutex
+
+func respond(run operation, cmd command) {
+	result, err := run(cmd)
+	response := map[string]any{"tag": cmd.Tag, "result": result}
+	if err != nil {
+		response = map[string]any{"tag": cmd.Tag, "error": nameOf(err), "message": err.Error()}
+	}
+	responding.Lock()
+	defer responding.Unlock()
+	if err := json.NewEncoder(os.Stdout).Encode(response); err != nil {
+		panic(err)
 	}
 }
 

@@ -11,6 +11,8 @@ import java.util.HashMap;
 import java.util.Map;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
 import org.apache.kafka.common.KafkaException;
 import org.apache.kafka.common.protocol.Errors;
 
@@ -32,15 +34,27 @@ public class JavaClient {
         ShareGroups.addTo(operations);
         Administration.addTo(operations);
         SteadyLoad.addTo(operations);
+        Sessions.addTo(operations);
+        ExecutorService concurrently = Executors.newCachedThreadPool();
         BufferedReader commands = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = commands.readLine(); line != null; line = commands.readLine()) {
-            responses.println(JSON.writeValueAsString(execute(operations, JSON.readTree(line))));
-            responses.flush();
+            JsonNode command = JSON.readTree(line);
+            Runnable respond = () -> {
+                responses.println(JSON.valueToTree(execute(operations, command)).toString());
+                responses.flush();
+            };
+            if (command.has("tag")) {
+                concurrently.execute(respond);
+            } else {
+                respond.run();
+            }
         }
+        System.exit(0);
     }
 
     static Map<String, Object> execute(Map<String, Operation> operations, JsonNode command) {
         Map<String, Object> response = new HashMap<>();
+        response.put("tag", command.get("tag"));
         try {
             response.put("result", operations.get(command.get("operation").asText()).run(command));
         } catch (Exception raised) {

@@ -1,0 +1,50 @@
+"""One node or all are killed, stopped or paused. With several processes, one of them may be killed alone."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+
+from histories.actors import together
+from histories.cluster import Node
+from histories.plan import Feature
+
+
+class Kills(Feature):
+    share = 0.7
+
+    async def work(self) -> None:
+        run, random = self.run, self.random
+        while await run.goes_on_after(random.uniform(3, 12)):
+            how = random.choice([self._kill, self._kill, self._kill_process, self._stop, self._pause])
+            nodes = run.cluster.nodes if random.random() < 0.15 else [random.choice(run.cluster.nodes)]
+            seconds = random.choice([0, 1, 3, 6])
+            async with run.nodes_lock:
+                with run.event(f"{how.__name__[1:]} of {[node.id for node in nodes]} for {seconds} s"):
+                    await together(how(node, seconds) for node in nodes)
+
+    async def _kill(self, node: Node, seconds: float) -> None:
+        await node.kill()
+        await asyncio.sleep(seconds)
+        node.start()
+
+    async def _kill_process(self, node: Node, seconds: float) -> None:
+        """Its supervisor starts it again."""
+        children = node.children()
+        if not children:
+            await self._kill(node, seconds)
+            return
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(self.random.choice(children), signal.SIGKILL)
+
+    async def _stop(self, node: Node, seconds: float) -> None:
+        await node.stop()
+        await asyncio.sleep(seconds)
+        node.start()
+
+    async def _pause(self, node: Node, seconds: float) -> None:
+        node.signal(signal.SIGSTOP)
+        await asyncio.sleep(seconds)
+        node.signal(signal.SIGCONT)

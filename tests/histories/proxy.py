@@ -1,0 +1,112 @@
+"""Stands between the clients and the brokers, and disturbs single requests. It works with any Kafka broker."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import struct
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from types import SimpleNamespace
+
+from millstream.broker.faults.refusals import refusal
+from millstream.protocol import ApiKey, ErrorCode, decode, encode
+from millstream.protocol.headers import decode_request_header, response_header
+from millstream.protocol.messages import REQUESTS, RESPONSES
+
+SIZE = struct.Struct(">i")
+# API key, version, correlation id.
+HEAD = struct.Struct(">hhi")
+
+
+@dataclass(frozen=True)
+class Disturbance:
+    """What happens to a request after `delay_s`. Later requests of the connection wait behind it."""
+
+    delay_s: float = 0.0
+    # Replaces the broker's response.
+    error: ErrorCode | None = None
+    reaches_broker: bool = True
+    # The client's connection is closed before the delay, so the client retries while the request is still on its way.
+    disconnects: bool = False
+
+
+# Gets the API, its version, and how many requests of this API the connection has had before.
+Disturb = Callable[[int, int, int], Disturbance | None]
+
+
+class Proxy:
+    def __init__(self) -> None:
+        self.disturb: Disturb | None = None
+        self.delayed_requests = 0
+        self._servers: list[asyncio.Server] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def listen(self, port: int, target_port: int) -> None:
+        self._servers.append(await asyncio.start_server(partial(self._accept, target_port), "127.0.0.1", port))
+
+    async def close(self) -> None:
+        for server in self._servers:
+            server.close()
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _accept(self, target_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        task = asyncio.create_task(self._serve(target_port, reader, writer))
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+
+    async def _serve(self, target_port: int, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        replaced: dict[bytes, bytes] = {}
+        with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
+            responses, broker = await asyncio.open_connection("127.0.0.1", target_port)
+            responding = asyncio.create_task(_pass_responses(responses, client, replaced))
+            try:
+                await self._pass_requests(requests, client, broker, replaced)
+            finally:
+                responding.cancel()
+                broker.close()
+
+    async def _pass_requests(self, requests, client, broker, replaced: dict[bytes, bytes]) -> None:
+        counts: dict[int, int] = {}
+        while True:
+            frame = await _read_frame(requests)
+            key, version, correlation_id = HEAD.unpack_from(frame)
+            counts[key] = counts.get(key, -1) + 1
+            disturbance = self.disturb and self.disturb(key, version, counts[key])
+            if disturbance:
+                if disturbance.disconnects:
+                    client.close()
+                self.delayed_requests += 1
+                await asyncio.sleep(disturbance.delay_s)
+                self.delayed_requests -= 1
+                if disturbance.error is not None:
+                    replaced[SIZE.pack(correlation_id)] = _refusal(frame, disturbance.error)
+                if not disturbance.reaches_broker:
+                    # A harmless request takes its place, so that the responses stay in order.
+                    frame = HEAD.pack(ApiKey.API_VERSIONS, 0, correlation_id) + b"\0\0"
+            broker.write(SIZE.pack(len(frame)) + frame)
+            await broker.drain()
+
+
+async def _pass_responses(responses, client: asyncio.StreamWriter, replaced: dict[bytes, bytes]) -> None:
+    with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
+        while not client.is_closing():
+            frame = await _read_frame(responses)
+            frame = replaced.pop(frame[: SIZE.size], frame)
+            client.write(SIZE.pack(len(frame)) + frame)
+            await client.drain()
+
+
+async def _read_frame(reader: asyncio.StreamReader) -> bytes:
+    return await reader.readexactly(SIZE.unpack(await reader.readexactly(SIZE.size))[0])
+
+
+def _refusal(frame: bytes, error: ErrorCode) -> bytes:
+    header, position = decode_request_header(memoryview(frame))
+    key, version = ApiKey(header.api_key), header.api_version
+    request = decode(REQUESTS[key], version, frame[position:])
+    response = refusal(SimpleNamespace(key=key, response=RESPONSES[key]), request, error, version)
+    return response_header(key, version, header.correlation_id) + encode(response, version)

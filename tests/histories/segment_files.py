@@ -1,0 +1,74 @@
+"""Reads the files of a replica, with kafka-python's decoder, and decides by the markers which records are committed."""
+
+from __future__ import annotations
+
+import struct
+from collections import defaultdict
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from kafka.record.default_records import DefaultRecordBatch
+
+from histories.history import Partition, Record
+
+# Base offset, and the length of the rest of the batch.
+PREFIX = struct.Struct(">qi")
+HEADER_BYTES = 61
+PRODUCER_ID = struct.Struct(">43xq")
+COMMIT_KEY = struct.pack(">hh", 0, 1)
+
+
+@dataclass
+class Replica:
+    """`start` is the offset in the name of the first file. `undecided` are the records of open transactions."""
+
+    start: int = 0
+    end: int = 0
+    committed: list[Record] = field(default_factory=list)
+    aborted: list[Record] = field(default_factory=list)
+    undecided: list[Record] = field(default_factory=list)
+    damage: list[str] = field(default_factory=list)
+
+
+def read_replica(directory: Path, partition: Partition) -> Replica:
+    """Raises FileNotFoundError if a running node removes a file meanwhile."""
+    files = segments(directory)
+    replica = Replica(start=int(files[0].stem) if files else 0)
+    pending: dict[int, list[Record]] = defaultdict(list)
+    for data in (data for file in files for data in _batches(file, replica.damage)):
+        batch, [producer_id] = DefaultRecordBatch(data), PRODUCER_ID.unpack_from(data)
+        replica.end = batch.base_offset + batch.last_offset_delta + 1
+        if batch.is_control_batch:
+            for marker in batch:
+                ended = pending.pop(producer_id, [])
+                (replica.committed if marker.key == COMMIT_KEY else replica.aborted).extend(ended)
+        else:
+            records = [_record(partition, each) for each in batch]
+            (pending[producer_id] if batch.is_transactional else replica.committed).extend(records)
+    replica.end = max(replica.end, int(files[-1].stem) if files else 0)
+    replica.committed.sort(key=lambda record: record.offset)
+    replica.undecided = [record for records in pending.values() for record in records]
+    return replica
+
+
+def segments(directory: Path) -> list[Path]:
+    return sorted(directory.glob("*.log"))
+
+
+def _batches(file: Path, damage: list[str]) -> Iterator[bytes]:
+    content, position = file.read_bytes(), 0
+    while position < len(content):
+        length = PREFIX.unpack_from(content, position)[1] if position + PREFIX.size <= len(content) else 0
+        data = content[position : position + PREFIX.size + max(0, length)]
+        is_whole = len(data) == PREFIX.size + length >= HEADER_BYTES
+        if not is_whole or not DefaultRecordBatch(data).validate_crc():
+            damage.append(f"{file} at position {position}")
+            return
+        yield data
+        position += len(data)
+
+
+def _record(partition: Partition, stored) -> Record:
+    texts = (dict(stored.headers).get("id", b""), stored.key, stored.value)
+    return Record(partition, stored.offset, *(None if data is None else bytes(data).decode() for data in texts))
