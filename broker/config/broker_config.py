@@ -22,7 +22,9 @@ from millstream.broker.config.group_settings import (
     StreamsGroupSettings,
 )
 from millstream.broker.config.kafka_compat_settings import (
+    DIRECTORY_RATE,
     INERT_DEFINITIONS,
+    STORED_DIRECTORY_RATE,
     check_kafka_only,
     is_kafka_only,
     kafka_only_names,
@@ -128,8 +130,8 @@ class BrokerConfig(
         """This config with dynamic settings applied: the cluster-wide defaults, overridden by those of this broker."""
         static = self.layers[ConfigSource.STATIC_BROKER]
         layers = {
-            ConfigSource.DYNAMIC_BROKER: broker,
-            ConfigSource.DYNAMIC_DEFAULT_BROKER: {**_cluster_defaults(static), **default},
+            ConfigSource.DYNAMIC_BROKER: _from_stored(broker),
+            ConfigSource.DYNAMIC_DEFAULT_BROKER: {**_cluster_defaults(static), **_from_stored(default)},
             ConfigSource.STATIC_BROKER: static,
         }
         values = _values_of(layers)
@@ -156,6 +158,11 @@ class BrokerConfig(
     def security_of(self, listener_name: str) -> ListenerSecurity:
         """The security settings of a listener."""
         return security_of(listener_name, self.security_protocols[listener_name], _merged(self.layers))
+
+    def limit_of_listener(self, listener_name: str, setting: str) -> int | None:
+        """A listener's own max.connections or max.connection.creation.rate. None if it has none."""
+        text = _merged(self.layers).get(f"{LISTENER_PREFIX}{listener_name.lower()}.{setting}")
+        return None if text is None else int(text)
 
     def security_of_controllers(self) -> ListenerSecurity | None:
         """The security settings for requests to controllers. None if the configuration names no controller listener."""
@@ -234,6 +241,10 @@ def _merged(layers: Layers) -> dict[str, str]:
     for source in sorted(layers, reverse=True):
         merged.update(layers[source])
     return merged
+
+
+def _from_stored(stored: Mapping[str, str]) -> dict[str, str]:
+    return {DIRECTORY_RATE if name == STORED_DIRECTORY_RATE else name: text for name, text in stored.items()}
 
 
 def _derive(definition: Definition, values: Mapping[str, Any]) -> Value:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 
 from millstream.broker.config.alterations import Changes
@@ -47,14 +48,23 @@ def subscription_definition(name: str) -> Definition:
 def check_subscription_changes(changes: Changes) -> Changes:
     """Raises KafkaError with the error code that Kafka returns."""
     for name, text in changes.items():
-        try:
+        if text is None:
+            continue
+        with _refused_as(ErrorCode.INVALID_REQUEST):
             definition = subscription_definition(name)
-            if text is not None:
-                definition.parse(text)
-        except ConfigError as error:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+            with _refused_as(ErrorCode.INVALID_CONFIG):
+                definition.read(text)  # the type
+            definition.parse(text)  # the range
     match_patterns(changes.get("match") or "")
     return changes
+
+
+@contextmanager
+def _refused_as(code: ErrorCode) -> Iterator[None]:
+    try:
+        yield
+    except ConfigError as error:
+        raise KafkaError(code, str(error)) from None
 
 
 def match_patterns(match: str) -> Mapping[str, re.Pattern[str]]:

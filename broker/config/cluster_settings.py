@@ -128,13 +128,6 @@ class ReplicationSettings:
         minimum=0,
         update=UpdateMode.CLUSTER_WIDE,
     )
-    replica_alter_log_dirs_io_max_bytes_per_second: int = long(
-        LONG_MAX,
-        "Only the default is accepted, because a broker has only one data directory.",
-        unit="bytes per second",
-        update=UpdateMode.CLUSTER_WIDE,
-        unsupported="moving replicas between data directories",
-    )
     replication_quota_window_num: int = integer(
         11,
         "The number of time windows over which the rate of throttled replication is measured.",

@@ -3,14 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import dropwhile
 
 from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, BrokerConfig
-from millstream.broker.config.definition import Definition, UpdateMode, render
-from millstream.broker.config.listener_security import LISTENER_PREFIX, listener_definition
-from millstream.broker.config.topic_configs import TOPIC_DEFINITIONS, topic_value
-from millstream.protocol.config_numbers import ConfigSource
+from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, render
+from millstream.broker.config.kafka_compat_settings import DIRECTORY_RATE
+from millstream.broker.config.listener_security import LISTENER_PREFIX, listener_definition, without_listener
+from millstream.broker.config.topic_configs import (
+    INTERNAL_SEGMENT_BYTES,
+    TOPIC_DEFINITIONS,
+    topic_definition,
+    topic_value,
+)
+from millstream.protocol.config_numbers import ConfigSource, ConfigType
+
+# As in Kafka. Tools take a listed rate for a throttle that is still in force.
+_LISTED_ONLY_IF_SET = frozenset(
+    {
+        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
+        DIRECTORY_RATE,
+    }
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,8 +56,8 @@ class DescribedConfig:
 def describe_topic(config: BrokerConfig, overrides: Mapping[str, str]) -> list[DescribedConfig]:
     """All settings of a topic, sorted by name. `overrides` are the topic's own values."""
     result = []
-    for name in sorted(TOPIC_DEFINITIONS):
-        definition = TOPIC_DEFINITIONS[name]
+    for name in sorted(TOPIC_DEFINITIONS.keys() | (overrides.keys() & {INTERNAL_SEGMENT_BYTES.name})):
+        definition = topic_definition(name)
         synonyms = broker_synonyms(config, definition.synonym) if definition.synonym else []
         value = render(topic_value(config, overrides, name))
         if name in overrides:
@@ -56,16 +72,37 @@ def describe_broker(config: BrokerConfig) -> list[DescribedConfig]:
 
     A value is the one set for that key: `log.retention.ms` is None if only `log.retention.hours` is set.
     """
+    configured = {name for layer in config.layers.values() for name in layer}
+    of_listeners = {name for name in configured if name.startswith(LISTENER_PREFIX)}
     result = []
-    for name in sorted(DESCRIBED_DEFINITIONS):
-        definition = DESCRIBED_DEFINITIONS[name]
-        synonyms = broker_synonyms(config, name)
-        text = synonyms[0].value if synonyms else None
-        value = None if text is None else definition.normalized(text)
+    for name in sorted((DESCRIBED_DEFINITIONS.keys() - (_LISTED_ONLY_IF_SET - configured)) | of_listeners):
+        definition = _definition_of(name)
+        synonyms = _listener_synonyms(config, definition) if name in of_listeners else broker_synonyms(config, name)
+        value = synonyms[0].value if synonyms else None
+        if value is not None and name not in of_listeners:  # those of unused listeners were never parsed
+            value = definition.normalized(value)
         source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
         read_only = definition.update is UpdateMode.READ_ONLY
         result.append(DescribedConfig(definition, value, source, read_only, synonyms))
     return result
+
+
+def _definition_of(name: str) -> Definition:
+    """A setting without a definition counts as a secret, as in Kafka."""
+    with suppress(ConfigError, KeyError):
+        return listener_definition(name) if name.startswith(LISTENER_PREFIX) else DESCRIBED_DEFINITIONS[name]
+    return Definition(name=name, type=ConfigType.PASSWORD, default=None, doc="Has no effect.")
+
+
+def _listener_synonyms(config: BrokerConfig, definition: Definition) -> list[Synonym]:
+    """The values for one listener, then those for all."""
+    name, general = definition.name, without_listener(definition.name)
+    own = [
+        Synonym(name, None if definition.sensitive else layer[name], source)
+        for source, layer in sorted(config.layers.items())
+        if name in layer
+    ]
+    return own + (broker_synonyms(config, general) if general in DESCRIBED_DEFINITIONS else [])
 
 
 def describe_cluster_default(config: BrokerConfig) -> list[DescribedConfig]:
@@ -74,7 +111,7 @@ def describe_cluster_default(config: BrokerConfig) -> list[DescribedConfig]:
     source = ConfigSource.DYNAMIC_DEFAULT_BROKER
     result = []
     for name, text in sorted(layer.items()):
-        definition = listener_definition(name) if name.startswith(LISTENER_PREFIX) else DESCRIBED_DEFINITIONS[name]
+        definition = _definition_of(name)
         value = None if definition.sensitive else text
         result.append(DescribedConfig(definition, value, source, False, [Synonym(name, value, source)]))
     return result

@@ -11,8 +11,19 @@ from collections.abc import Mapping
 from millstream.broker.config.alterations import Changes, outcome_of
 from millstream.broker.config.broker_config import DESCRIBED_DEFINITIONS, BrokerConfig
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, unknown_name
-from millstream.broker.config.kafka_compat_settings import INERT_DEFINITIONS, check_kafka_only, is_kafka_only
-from millstream.broker.config.listener_security import LISTENER_PREFIX, check_logins, listener_definition
+from millstream.broker.config.kafka_compat_settings import (
+    DIRECTORY_RATE,
+    INERT_DEFINITIONS,
+    STORED_DIRECTORY_RATE,
+    check_kafka_only,
+    is_kafka_only,
+)
+from millstream.broker.config.listener_security import (
+    LISTENER_PREFIX,
+    check_logins,
+    listener_definition,
+    without_listener,
+)
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
@@ -36,7 +47,7 @@ class DynamicConfig:
 
 
 def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], changes: Changes) -> Changes:
-    """Validate changes to the dynamic settings of one broker, or to those of all brokers.
+    """Validate changes to the dynamic settings of one broker, or to those of all brokers. Returns what to store.
 
     Raises KafkaError(INVALID_REQUEST), as Kafka does, for an invalid value or a setting that is read-only while the
     broker runs.
@@ -44,15 +55,18 @@ def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], chan
     outcome = outcome_of(existing, changes)
     try:
         for name, text in changes.items():
-            definition = broker_definition(name)
-            if name in INERT_DEFINITIONS and text is not None:
-                definition.parse(text)
-                check_kafka_only({name: text})
+            if text is None:
+                continue  # as in Kafka, any name can be removed
+            broker_definition(name).parse(text)
+            if without_listener(name) in INERT_DEFINITIONS:
+                check_kafka_only({without_listener(name): text})
         changed = config.with_dynamic(default={}, broker=outcome)
         for listener in (*config.listeners, *config.controller_listeners):
             check_logins(changed.security_of(listener.name))
     except ConfigError as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
+    if DIRECTORY_RATE in changes:
+        return changes | {DIRECTORY_RATE: None, STORED_DIRECTORY_RATE: changes[DIRECTORY_RATE]}
     return changes
 
 

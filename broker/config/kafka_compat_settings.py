@@ -18,8 +18,16 @@ from dataclasses import dataclass
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, by_name
 from millstream.protocol.config_numbers import ConfigType
 
+# Tools set it together with the other throttles. Nodes of earlier releases fail if the metadata has a rate under this
+# name. They ignore the name that is stored instead.
+DIRECTORY_RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
+STORED_DIRECTORY_RATE = f"ignored.{DIRECTORY_RATE}"
+
 MEANINGLESS_PREFIXES = (
     "zookeeper.",
+    "controller.performance.",
+    "internal.metadata.",
+    "remote.log.manager.task.retry.",
     "kafka.metrics.",
     "metrics.",
     "sasl.kerberos.kinit.",
@@ -117,6 +125,11 @@ MEANINGLESS = frozenset(
         "unstable.api.versions.enable",
         "unstable.feature.versions.enable",
         "confluent.support.metrics.enable",
+        "log.initial.task.delay.ms",
+        "producer.id.expiration.check.interval.ms",
+        "unclean.leader.election.interval.ms",
+        "remote.log.index.file.cache.ttl.ms",
+        "group.share.initialize.retry.interval.ms",
     ]
 )
 
@@ -153,6 +166,8 @@ WITHOUT_EFFECT: Mapping[str, str] = {
     "group.consumer.regex.refresh.interval.ms": "another refresh interval of regular expressions",
     "leader.imbalance.per.broker.percentage": "a limit on the imbalance of leaders",
     "initial.broker.registration.timeout.ms": "a limit on the time to find a controller",
+    DIRECTORY_RATE: "moving replicas between data directories",
+    "server.max.startup.time.ms": "a limit on the time to find a controller",
     "follower.fetch.last.tiered.offset.enable": "followers that copy only what is not in the object store",
     "log.cleaner.io.max.bytes.per.second": "limiting compaction by rate",
 }
@@ -172,6 +187,12 @@ class Unsupported:
 
 UNSUPPORTED: Mapping[str, Unsupported] = {
     "group.share.assignors": Unsupported("other assignors of share groups", ("simple",)),
+    "group.share.persister.class.name": Unsupported(
+        "other stores for share groups", ("org.apache.kafka.server.share.persister.DefaultStatePersister",)
+    ),
+    "group.share.dlq.manager.class.name": Unsupported(
+        "other dead letter queues", ("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager",)
+    ),
     "ssl.engine.factory.class": Unsupported("custom TLS engines"),
     "sasl.server.callback.handler.class": Unsupported(
         "custom callback handlers",
@@ -195,7 +216,6 @@ UNSUPPORTED: Mapping[str, Unsupported] = {
     "config.providers": Unsupported("config providers"),
     "offsets.topic.compression.codec": Unsupported("compressing __consumer_offsets", ("0",)),
     "share.coordinator.state.topic.compression.codec": Unsupported("compressing __share_group_state", ("0",)),
-    "max.decompressed.message.bytes": Unsupported("limiting the unpacked size of a record", ("2147483639",)),
     "queued.max.request.bytes": Unsupported("limiting queued requests by bytes", ("-1",)),
 }
 
@@ -292,7 +312,6 @@ _INERT: tuple[tuple[str, ConfigType, str | None], ...] = (
     ("log.cleaner.io.buffer.size", ConfigType.INT, "524288"),
     ("log.cleaner.io.max.bytes.per.second", ConfigType.DOUBLE, "1.7976931348623157E308"),
     ("log.cleaner.threads", ConfigType.INT, "1"),
-    ("max.decompressed.message.bytes", ConfigType.INT, "2147483639"),
     ("metric.reporters", ConfigType.LIST, "org.apache.kafka.common.metrics.JmxReporter"),
     ("num.io.threads", ConfigType.INT, "8"),
     ("num.network.threads", ConfigType.INT, "3"),
@@ -305,6 +324,7 @@ _INERT: tuple[tuple[str, ConfigType, str | None], ...] = (
     ("remote.log.manager.expiration.thread.pool.size", ConfigType.INT, "10"),
     ("remote.log.manager.fetch.max.bytes.per.second", ConfigType.LONG, "9223372036854775807"),
     ("remote.log.manager.follower.thread.pool.size", ConfigType.INT, "2"),
+    (DIRECTORY_RATE, ConfigType.LONG, "9223372036854775807"),
     ("sasl.kerberos.kinit.cmd", ConfigType.STRING, "/usr/bin/kinit"),
     ("sasl.kerberos.min.time.before.relogin", ConfigType.LONG, "60000"),
     ("sasl.kerberos.ticket.renew.jitter", ConfigType.DOUBLE, "0.05"),

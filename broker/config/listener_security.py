@@ -13,12 +13,13 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from millstream.broker.config.definition import ConfigError, Definition, definitions_of, unknown_name
+from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, definitions_of, unknown_name
 from millstream.broker.config.jaas import KERBEROS, OAUTHBEARER, PLAIN, SCRAM, LoginModule, parse_jaas
-from millstream.broker.config.kafka_compat_settings import check_kafka_only, is_kafka_only
+from millstream.broker.config.kafka_compat_settings import INERT_DEFINITIONS, check_kafka_only, is_kafka_only
 from millstream.broker.config.listeners import Listener
 from millstream.broker.config.principal_rules import KerberosRules, PrincipalRules
 from millstream.broker.config.security_settings import SecuritySettings
+from millstream.protocol.config_numbers import ConfigType
 
 LISTENER_PREFIX = "listener.name."
 JAAS_CONFIG = "sasl.jaas.config"
@@ -35,6 +36,14 @@ MECHANISMS = {
 }
 
 _DEFINITIONS = definitions_of(SecuritySettings)
+# A listener can have its own limits, in addition to those of the broker.
+_LIMITS = {
+    name: Definition(name=name, type=ConfigType.INT, default=None, doc=doc, minimum=low, update=UpdateMode.CLUSTER_WIDE)
+    for name, low, doc in (
+        ("max.connections", 0, "The maximum number of connections of this listener."),
+        ("max.connection.creation.rate", 1, "The maximum number of new connections of this listener per second."),
+    )
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,25 +103,35 @@ def check_listener_keys(texts: Mapping[str, str], names: Collection[str]) -> lis
             raise ConfigError(f"{key}: there is no listener with this name, only {', '.join(sorted(names))}", key=key)
         rest = key.removeprefix(prefix)
         mechanism, _, setting = rest.partition(".")
+        if rest in _LIMITS:
+            listener_definition(key).parse(text)
+            continue
         if rest in _DEFINITIONS or (mechanism.upper() in MECHANISMS and setting == JAAS_CONFIG):
             continue
         if mechanism.upper() in MECHANISMS and is_kafka_only(setting):
             rest = setting
         if not is_kafka_only(rest):
-            raise unknown_name(key, [prefix + each for each in _DEFINITIONS], "setting of a listener")
+            raise unknown_name(key, [prefix + each for each in (*_DEFINITIONS, *_LIMITS)], "setting of a listener")
         kafka_only[rest] = text
     return check_kafka_only(kafka_only)
 
 
-def listener_definition(name: str) -> Definition:
-    """The definition of a setting with the prefix of a listener. Raises ConfigError."""
+def without_listener(name: str) -> str:
+    """The name of a setting without the prefix of a listener and its mechanism, if it has one."""
+    if not name.startswith(LISTENER_PREFIX):
+        return name
     _, _, rest = name.removeprefix(LISTENER_PREFIX).partition(".")
     mechanism, _, setting = rest.partition(".")
-    if mechanism.upper() in MECHANISMS:
-        rest = setting
-    if rest not in _DEFINITIONS:
-        raise unknown_name(rest, _DEFINITIONS, "setting of a listener")
-    return dataclasses.replace(_DEFINITIONS[rest], name=name)
+    return setting if mechanism.upper() in MECHANISMS else rest
+
+
+def listener_definition(name: str) -> Definition:
+    """The definition of a setting with the prefix of a listener. Raises ConfigError."""
+    setting = without_listener(name)
+    definition = _DEFINITIONS.get(setting) or _LIMITS.get(setting) or INERT_DEFINITIONS.get(setting)
+    if definition is None:
+        raise unknown_name(setting, [*_DEFINITIONS, *_LIMITS], "setting of a listener")
+    return dataclasses.replace(definition, name=name)
 
 
 def check_logins(security: ListenerSecurity) -> None:

@@ -10,6 +10,8 @@ COMPRESSION_TYPES = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"
 CLEANUP_POLICIES = ("delete", "compact")
 TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 SEGMENT_BYTES_MIN = 1024 * 1024
+# The size of Java's largest array. It means no limit.
+RECORD_BYTES_MAX = 2147483639
 
 _CLUSTER_WIDE = UpdateMode.CLUSTER_WIDE
 
@@ -178,6 +180,14 @@ class TopicDefaultSettings:
         1048588,
         "The maximum size of a record batch after compression, including its 61-byte header.",
         minimum=0,
+        update=_CLUSTER_WIDE,
+    )
+    max_decompressed_message_bytes: int = integer(
+        RECORD_BYTES_MAX,
+        "The maximum size of one record of a compressed batch, after it is unpacked. A batch with a larger one is "
+        "refused with INVALID_RECORD.",
+        minimum=1,
+        maximum=RECORD_BYTES_MAX,
         update=_CLUSTER_WIDE,
     )
     compression_type: str = string(

@@ -1,7 +1,7 @@
 """Log levels of the running broker: the `broker-loggers` of kafka-configs, mapped to Python's loggers.
 
-The root logger is named ROOT, as in Kafka. Other loggers have the name of their module, such as
-`millstream.broker.network`. As in Kafka, changed levels are lost when the process ends.
+Loggers have the name of their module, such as `millstream.broker.network`. The root logger, and those of Kafka that
+operators often change, also have Kafka's names. As in Kafka, changed levels are lost when the process ends.
 """
 
 from __future__ import annotations
@@ -15,16 +15,34 @@ from millstream.broker.config.describe import DescribedConfig
 from millstream.protocol.config_numbers import AlterOperation, ConfigSource, ConfigType
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-ROOT = "ROOT"
+# Kafka has used both names.
+_ROOT_NAMES = ("ROOT", "root")
+# Each name of Kafka stands for the logger of the part that does the same work here.
+KAFKA_LOGGERS = {
+    "kafka": "millstream",
+    "kafka.cluster.Partition": "millstream.broker.partition",
+    "kafka.cluster.Replica": "millstream.broker.replication",
+    "kafka.controller": "millstream.broker.controller",
+    "kafka.log": "millstream.broker.log",
+    "kafka.log.LogCleaner": "millstream.broker.log.log_cleaner",
+    "kafka.network.SocketServer": "millstream.broker.network",
+    "kafka.server.ControllerServer": "millstream.broker.controller",
+    "kafka.server.KafkaRequestHandler": "millstream.broker.handlers",
+    "kafka.server.ReplicaFetcherThread": "millstream.broker.replication.fetcher",
+    "kafka.server.ReplicaManager": "millstream.broker.partition",
+    "org.apache.kafka.controller": "millstream.broker.controller",
+    "org.apache.kafka.coordinator.group": "millstream.broker.groups",
+    "org.apache.kafka.raft": "millstream.broker.metadata_log",
+}
 _LEVELS = {
-    "TRACE": logging.DEBUG,
+    "TRACE": logging.DEBUG // 2,
     "DEBUG": logging.DEBUG,
     "INFO": logging.INFO,
     "WARN": logging.WARNING,
     "ERROR": logging.ERROR,
     "FATAL": logging.CRITICAL,
 }
-_NAMES = {level: name for name, level in _LEVELS.items() if name != "TRACE"}
+_NAMES = {level: name for name, level in _LEVELS.items()}
 _LOGGER_PREFIXES = ("millstream", "asyncio")
 # The logger of broker/security/audit.py.
 _AUDIT_LOGGER = "kafka.authorizer.logger"
@@ -41,7 +59,7 @@ def logger_names() -> list[str]:
         for name in logging.root.manager.loggerDict
         if name.partition(".")[0] in _LOGGER_PREFIXES or name == _AUDIT_LOGGER
     ]
-    return [ROOT, *sorted(existing)]
+    return [*_ROOT_NAMES, *sorted([*existing, *KAFKA_LOGGERS])]
 
 
 def check_logger_alterations(alterations: Sequence[Alteration]) -> None:
@@ -53,8 +71,8 @@ def check_logger_alterations(alterations: Sequence[Alteration]) -> None:
             hint = f"; did you mean {nearest}?" if nearest else ""
             raise KafkaError(ErrorCode.INVALID_CONFIG, f"{alteration.name} is not a logger{hint}")
         if alteration.operation == AlterOperation.DELETE:
-            if alteration.name == ROOT:
-                raise KafkaError(ErrorCode.INVALID_REQUEST, f"the level of {ROOT} can be set but not deleted")
+            if alteration.name in _ROOT_NAMES:
+                raise KafkaError(ErrorCode.INVALID_REQUEST, "the level of the root logger can be set but not deleted")
         elif alteration.operation != AlterOperation.SET:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the only operations on a log level are set and delete")
         elif alteration.value not in _LEVELS:
@@ -66,7 +84,7 @@ def check_logger_alterations(alterations: Sequence[Alteration]) -> None:
 def alter_loggers(alterations: Sequence[Alteration]) -> None:
     """Apply validated alterations. After a delete, the logger inherits the level of its parent."""
     for alteration in alterations:
-        logger = logging.getLogger(None if alteration.name == ROOT else alteration.name)
+        logger = _logger(alteration.name)
         if alteration.operation == AlterOperation.DELETE:
             logger.setLevel(logging.NOTSET)
         else:
@@ -74,8 +92,12 @@ def alter_loggers(alterations: Sequence[Alteration]) -> None:
             logger.setLevel(_LEVELS[alteration.value])
 
 
+def _logger(name: str) -> logging.Logger:
+    return logging.root if name in _ROOT_NAMES else logging.getLogger(KAFKA_LOGGERS.get(name, name))
+
+
 def _describe(name: str) -> DescribedConfig:
-    level = logging.getLogger(None if name == ROOT else name).getEffectiveLevel()
+    level = _logger(name).getEffectiveLevel()
     definition = Definition(name=name, type=ConfigType.STRING, default=None, doc="", choices=tuple(_LEVELS))
     text = _NAMES.get(level, logging.getLevelName(level))
     return DescribedConfig(definition, text, ConfigSource.BROKER_LOGGER, False, [])

@@ -128,7 +128,8 @@ class NodeSettings:
     )
     max_connections: int = integer(
         INT_MAX,
-        "The maximum number of connections of clients. Further connections are closed at once.",
+        "The maximum number of connections of clients. Further connections are closed at once. "
+        "With the prefix listener.name.NAME., it limits one listener.",
         unit="connections",
         minimum=0,
         update=UpdateMode.CLUSTER_WIDE,
@@ -136,7 +137,8 @@ class NodeSettings:
     max_connection_creation_rate: int = integer(
         INT_MAX,
         "The maximum rate of new connections per listener. Further connections are accepted, and served later. If "
-        "there are several listeners, the one between brokers has no limit.",
+        "there are several listeners, the one between brokers has no limit. With the prefix "
+        "listener.name.NAME., it limits one listener.",
         unit="connections per second",
         minimum=1,
         update=UpdateMode.CLUSTER_WIDE,

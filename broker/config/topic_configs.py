@@ -30,6 +30,7 @@ TOPIC_SYNONYMS: Mapping[str, str] = {
     "local.retention.bytes": "log.local.retention.bytes",
     "local.retention.ms": "log.local.retention.ms",
     "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms",
+    "max.decompressed.message.bytes": "max.decompressed.message.bytes",
     "max.message.bytes": "message.max.bytes",
     "message.timestamp.after.max.ms": "log.message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms": "log.message.timestamp.before.max.ms",
@@ -65,15 +66,10 @@ NONE_SET: Mapping[str, str] = MappingProxyType({})
 # Removed in Kafka 4. Older tools still send them, and they do not change what is stored.
 _IGNORED = frozenset({"message.downconversion.enable", "message.format.version"})
 
-# Lets tests fill segments with few records. Overrides segment.bytes and is not listed by DescribeConfigs.
-_INTERNAL_SEGMENT_BYTES = Definition(
+# Lets tests fill segments with few records. Overrides segment.bytes and is only described if it is set.
+INTERNAL_SEGMENT_BYTES = Definition(
     name="internal.segment.bytes", type=ConfigType.INT, default=None, doc="segment.bytes, for tests.", minimum=1
 )
-
-
-def _unsupported(name: str, type: ConfigType, default: str, feature: str) -> Definition:
-    doc = f"Only {default or 'an empty list'} is accepted, because there is no support for {feature} yet."
-    return Definition(name=name, type=type, default=default, doc=doc, unsupported=feature)
 
 
 def _throttled_replicas(name: str, what: str) -> Definition:
@@ -105,12 +101,6 @@ TOPIC_DEFINITIONS: Mapping[str, Definition] = {
             ),
             _throttled_replicas("follower.replication.throttled.replicas", "fetched"),
             _throttled_replicas("leader.replication.throttled.replicas", "sent by their leaders"),
-            _unsupported(
-                "max.decompressed.message.bytes",
-                ConfigType.INT,
-                "2147483639",
-                "limiting the unpacked size of a record",
-            ),
             _switch(
                 "remote.log.copy.disable",
                 "Stops copying segments to the object store. Those that are there can be read until they expire.",
@@ -169,8 +159,8 @@ def check_topic_changes(config: BrokerConfig, existing: Mapping[str, str], chang
 
 def topic_definition(name: str) -> Definition:
     """The definition of a topic setting. Raises ConfigError for an unknown name."""
-    if name == _INTERNAL_SEGMENT_BYTES.name:
-        return _INTERNAL_SEGMENT_BYTES
+    if name == INTERNAL_SEGMENT_BYTES.name:
+        return INTERNAL_SEGMENT_BYTES
     definition = TOPIC_DEFINITIONS.get(name)
     if definition is None:
         raise unknown_name(name, TOPIC_DEFINITIONS, "topic setting")
@@ -180,8 +170,8 @@ def topic_definition(name: str) -> Definition:
 def effective_topic_configs(config: BrokerConfig, overrides: Mapping[str, str]) -> dict[str, Value]:
     """The effective value of each topic setting. `internal.segment.bytes` replaces `segment.bytes`."""
     result = {name: topic_value(config, overrides, name) for name in TOPIC_DEFINITIONS}
-    if _INTERNAL_SEGMENT_BYTES.name in overrides:
-        result["segment.bytes"] = topic_value(config, overrides, _INTERNAL_SEGMENT_BYTES.name)
+    if INTERNAL_SEGMENT_BYTES.name in overrides:
+        result["segment.bytes"] = topic_value(config, overrides, INTERNAL_SEGMENT_BYTES.name)
     return result
 
 

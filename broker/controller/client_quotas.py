@@ -88,7 +88,7 @@ def _read_ip(text: str) -> str:
     try:
         ip_address(text)
     except ValueError:
-        raise _invalid(f"'{text}' is not an IP address") from None
+        raise _invalid(f"'{text}' is not a valid IP address") from None
     return canonical_host(text)
 
 

@@ -35,6 +35,9 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 Supported = Mapping[str, FeatureRange]
 
+# A feature of Kafka that always has level 0 here. Scripts may turn it off, for example before a downgrade.
+_ELIGIBLE_LEADER_REPLICAS = "eligible.leader.replicas.version"
+
 
 def require_level(image: MetadataImage, level: int, what_needs: str) -> None:
     """Raises KafkaError if a node may run a release that is too old for this, such as "mirrors need"."""
@@ -125,7 +128,7 @@ def decide_feature_updates(
         problem = _problem(update, current, node_id, others)
         if problem:
             raise KafkaError(ErrorCode.INVALID_UPDATE_VERSION, problem)
-        if current[update.name] != update.level:
+        if current.get(update.name, 0) != update.level:
             records.append(FeatureLevelRecord(update.name, update.level))
     return records
 
@@ -140,7 +143,7 @@ def _problem(
         return f"{refused}The controller does not support the given upgrade type."
     is_upgrade = update.upgrade_type == UpgradeType.UPGRADE
     if name not in current and level == 0:
-        return f"{refused}Feature {name} not found."
+        return "" if name == _ELIGIBLE_LEADER_REPLICAS else f"{refused}Feature {name} not found."
     if level < 0:
         return f"{refused}A feature version cannot be less than 0."
     if unsupported := _unsupported(f"Local controller {node_id}", name, level, SUPPORTED):

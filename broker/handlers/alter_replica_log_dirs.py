@@ -5,6 +5,9 @@ carries out a file that it has printed for the way back.
 
 Not implemented:
 - other directories: LOG_DIR_NOT_FOUND.
+
+Unlike Kafka:
+- a topic with the longest possible name is not refused, because no directory with a longer name is needed.
 """
 
 from __future__ import annotations

@@ -2,6 +2,20 @@
 
 A setting can be set or deleted, and a list can be appended to or subtracted from. Each resource succeeds or fails on
 its own. Broker loggers are Python's loggers. v1 is flexible.
+
+Not implemented:
+- changes of listeners and listener.security.protocol.map: they need a restart, because ports are bound at the start.
+- loggers of Java classes: INVALID_CONFIG. Only `root`, `kafka` and the names that operators often change stand for
+  loggers here. `kafka-configs --describe --broker-logger ID` lists them.
+
+Unlike Kafka:
+- a broker setting with an unknown name is refused, and the message names the nearest one. Kafka stores it for its
+  plugins. There are none here, so it is a typing error. Removing it succeeds.
+- key and trust stores can be changed for all listeners or all brokers at once. Kafka needs a listener's prefix and one
+  broker, but one certificate often serves a whole cluster.
+- limits of connections that change at run time do not apply to the controller listener, so a mistake can be undone.
+- a key or trust store that cannot be read is accepted, because the controller that decides does not have the broker's
+  files. The broker logs an error, and keeps its former certificates.
 """
 
 from __future__ import annotations

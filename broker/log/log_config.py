@@ -9,6 +9,7 @@ Which package implements which topic config (all of Kafka's, so that none is sil
 | retention.ms, retention.bytes, cleanup.policy, file.delete.delay.ms | log (retention) |
 | min.cleanable.dirty.ratio, min/max.compaction.lag.ms, delete.retention.ms | log (compaction) |
 | max.message.bytes, compression.type and its three levels, message.timestamp.* | log (validation) |
+| max.decompressed.message.bytes | log (validation) |
 | preallocate | accepted without effect: the journal makes appends durable, so segments are not preallocated |
 | flush.messages, flush.ms | durability (limits of `flush=interval`) |
 | min.insync.replicas | partition (rejects appends) |
@@ -31,6 +32,7 @@ from functools import cached_property
 from typing import Any
 
 from millstream.broker.config import BrokerConfig, effective_topic_configs
+from millstream.broker.config.log_settings import RECORD_BYTES_MAX
 from millstream.protocol.records import PLAIN_BATCH_BYTES_MAX, Compression
 
 LONG_MAX = 2**63 - 1
@@ -51,6 +53,7 @@ class LogConfig:
     retention_ms: int = 604800000
     file_delete_delay_ms: int = 60000
     max_message_bytes: int = 1048588
+    max_decompressed_message_bytes: int = RECORD_BYTES_MAX
     delete_retention_ms: int = 86400000
     min_compaction_lag_ms: int = 0
     max_compaction_lag_ms: int = LONG_MAX
@@ -126,6 +129,7 @@ class LogConfig:
         if (
             self.compact
             or self.log_append_time
+            or self.max_decompressed_message_bytes != RECORD_BYTES_MAX
             or self.target_compression is not None
             or self.message_timestamp_before_max_ms != LONG_MAX
         ):

@@ -37,6 +37,7 @@ from millstream.protocol.records import (
     read_batch_header,
     read_records,
     recompress,
+    record_sizes,
     restamp_log_append_time,
     verify_crc,
 )
@@ -138,6 +139,8 @@ def validate(
         records, 0, header, decompressed_bytes_max=limits.unpacked_bytes, headers_max=limits.headers
     )
     _, _, newest_timestamp, null_key_count, records_bytes = checked
+    if attributes & 7 and records_bytes > config.max_decompressed_message_bytes and origin is AppendOrigin.CLIENT:
+        _check_record_sizes(records, header, config.max_decompressed_message_bytes)
     if null_key_count and config.compact:
         raise _null_keys(records, header)
     if not config.log_append_time and (
@@ -203,6 +206,17 @@ def _check_client_attributes(header: BatchHeader) -> None:
             )
     elif header.is_transactional:
         raise KafkaError(ErrorCode.INVALID_RECORD, "a transactional batch needs a producer id")
+
+
+def _check_record_sizes(records: Buffer, header: BatchHeader, bytes_max: int) -> None:
+    sizes = record_sizes(records, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
+    errors = [
+        (index, f"a record has {size} bytes unpacked, more than max.decompressed.message.bytes={bytes_max}")
+        for index, size in enumerate(sizes)
+        if size > bytes_max
+    ]
+    if errors:
+        raise InvalidRecords(ErrorCode.INVALID_RECORD, errors[0][1], errors)
 
 
 def _check_timestamps(

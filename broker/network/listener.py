@@ -50,6 +50,8 @@ class ListenerLimits:
     connection_idle_ms_max: int
     # New connections per second. None if there is no limit.
     creation_rate_max: int | None = None
+    # For the connections of this listener alone. None if there is no limit.
+    own_connections_max: int | None = None
     # Replaces `connections_per_ip_max` for these addresses.
     connections_per_ip_overrides: Mapping[str, int] = field(default_factory=dict)
 
@@ -196,6 +198,9 @@ class Listener:
             return self._refuse(
                 f"{host}: {self._open.count} connections are open (max.connections, or the open files limit)"
             )
+        own_max = self._limits.own_connections_max
+        if own_max is not None and len(self._connections) >= own_max and not self._abort_oldest():
+            return self._refuse(f"{host}: this listener has {own_max} connections (its own max.connections)")
         per_ip_max = self._limits.connections_per_ip_overrides.get(host, self._limits.connections_per_ip_max)
         if self._connections_of[host] >= per_ip_max:
             return self._refuse(f"{host}: it has {self._connections_of[host]} connections (max.connections.per.ip)")

@@ -74,6 +74,10 @@ class NodeListeners:
         is_between_nodes = name not in names or (name == config.inter_broker_listener_name and len(names) > 1)
         available = self._connections_max
         reserved = min(CONNECTIONS_FOR_NODES, available // 4)
+        rates = (
+            None if is_between_nodes else config.max_connection_creation_rate,
+            config.limit_of_listener(name, "max.connection.creation.rate"),
+        )
         return ListenerLimits(
             frame_bytes_max=config.socket_request_max_bytes,
             connections_max=(
@@ -83,6 +87,7 @@ class NodeListeners:
             ),
             connections_per_ip_max=config.max_connections_per_ip,
             connection_idle_ms_max=config.connections_max_idle_ms,
-            creation_rate_max=None if is_between_nodes else config.max_connection_creation_rate,
+            creation_rate_max=min(filter(None, rates), default=None),
+            own_connections_max=config.limit_of_listener(name, "max.connections"),
             connections_per_ip_overrides=config.connections_per_ip_overrides(),
         )

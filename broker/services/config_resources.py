@@ -34,6 +34,7 @@ from millstream.broker.config.topic_configs import check_topic_changes, topic_de
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission
 from millstream.broker.security import Resource as AclResource
@@ -131,6 +132,9 @@ def find_kind(services: Services, context: RequestContext, operation: Operation,
         require(services, context, Permission(kind.owner, operation), name)
     if kind is None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"settings of resource type {resource_type} are not supported")
+    is_described_topic = resource_type == ResourceType.TOPIC and operation is Operation.DESCRIBE_CONFIGS
+    if is_described_topic and (problem := topic_name_problem(name)):
+        raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
     if kind.identifier and not name:
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"the {kind.identifier} is missing")
     if resource_type == ResourceType.TOPIC and services.metadata.image.topic(name) is None:

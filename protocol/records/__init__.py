@@ -50,7 +50,7 @@ from millstream.protocol.records.batch import (
     verify_crc,
 )
 from millstream.protocol.records.build import build_batch
-from millstream.protocol.records.check import CheckedRecords, check_records, null_key_indexes
+from millstream.protocol.records.check import CheckedRecords, check_records, null_key_indexes, record_sizes
 from millstream.protocol.records.compression import Compression, compress, decompress
 from millstream.protocol.records.control import (
     ControlType,
@@ -117,6 +117,7 @@ __all__ = [
     "read_record_block",
     "read_records",
     "recompress",
+    "record_sizes",
     "restamp_log_append_time",
     "stamp",
     "stamp_prefix",

@@ -8,7 +8,7 @@ from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.batch import RECORD_BATCH_HEADER_SIZE, BatchHeader
 from millstream.protocol.records.decoding import read_outlines, read_record_block
 from millstream.protocol.records.limits import HEADERS_MAX
-from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_record
+from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_record, read_varint
 from millstream.protocol.records.walk import walk_records
 
 
@@ -50,3 +50,15 @@ def null_key_indexes(buf: Buffer, position: int, header: BatchHeader, *, decompr
     """The indexes of the records without a key, in a batch that `check_records` has accepted."""
     outlines = read_outlines(read_record_block(buf, position, header, decompressed_bytes_max), header)
     return [index for index, (_, _, key, _, _, _) in enumerate(outlines) if key is None]
+
+
+def record_sizes(buf: Buffer, position: int, header: BatchHeader, *, decompressed_bytes_max: int) -> list[int]:
+    """The size of each record without its length field, in a batch that `check_records` has accepted."""
+    data = read_record_block(buf, position, header, decompressed_bytes_max)
+    sizes: list[int] = []
+    at = 0
+    for _ in range(header.record_count):
+        size, start = read_varint(data, at)
+        sizes.append(size)
+        at = start + size
+    return sizes

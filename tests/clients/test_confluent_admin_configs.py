@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from confluent_kafka import KafkaError
+from confluent_kafka import KafkaError, Producer
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -84,3 +84,17 @@ def test_describe_configs_fails_when_the_topic_is_unknown(admin: AdminClient, to
     refused = refusal(admin.describe_configs([ConfigResource(ResourceType.TOPIC, topic)]))
 
     assert refused.code() == KafkaError.UNKNOWN_TOPIC_OR_PART
+
+
+def test_producer_is_refused_when_a_record_unpacks_to_more_than_the_topic_allows(
+    broker: BrokerProcess, topic: str
+) -> None:
+    create_topic(broker.bootstrap, topic, configs={"max.decompressed.message.bytes": "512"})
+    writer = Producer({"bootstrap.servers": broker.bootstrap, "compression.type": "lz4"})
+    errors = []
+
+    for size in (400, 4096, 400):
+        writer.produce(topic, bytes(size), b"key", on_delivery=lambda error, _: errors.append(error and error.code()))
+        assert writer.flush(DEADLINE_S) == 0
+
+    assert errors == [None, KafkaError.INVALID_RECORD, None]

@@ -79,8 +79,8 @@ def test_upgrade_succeeds_when_the_level_is_already_reached(features: Tool) -> N
             "Unsafe metadata downgrade is not supported",
         ),
         (
-            ("disable", "--feature", MISSING),
-            f"Feature {MISSING} not found.",
+            ("disable", "--feature", "no.such.version"),
+            "Feature no.such.version not found.",
         ),
     ],
 )

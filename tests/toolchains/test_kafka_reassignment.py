@@ -132,12 +132,12 @@ def test_printed_file_takes_the_replicas_back(
     assert set(leaders(cluster, filled)[0][1]) == {1}
 
 
-def test_log_dir_throttle_is_rejected_but_can_be_deleted(configs: Tool) -> None:
+def test_log_dir_throttle_can_be_set_and_deleted(configs: Tool) -> None:
     """`--verify` deletes this config, together with the other throttles, on every broker of the reassignment."""
     key = "replica.alter.log.dirs.io.max.bytes.per.second"
     broker = ("--alter", "--entity-type", "brokers", "--entity-name", "1")
-    refused = configs(*broker, "--add-config", f"{key}=1000", succeeds=False)
-    assert "no support for moving replicas between data directories yet" in refused.output + refused.errors
+    configs(*broker, "--add-config", f"{key}=1000")
+    assert f"{key}=1000" in configs("--describe", *broker[1:]).output
     configs(*broker, "--delete-config", key)
 
 

@@ -4,13 +4,19 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterator
+from importlib import import_module
 
 import pytest
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.alterations import Alteration, apply_alterations, replace_all
 from millstream.broker.config.dynamic_broker_config import check_broker_changes
-from millstream.broker.config.logger_levels import alter_loggers, check_logger_alterations, describe_loggers
+from millstream.broker.config.logger_levels import (
+    KAFKA_LOGGERS,
+    alter_loggers,
+    check_logger_alterations,
+    describe_loggers,
+)
 from millstream.broker.config.topic_configs import check_topic_changes, topic_definition
 from millstream.protocol.config_numbers import AlterOperation
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -126,6 +132,7 @@ def test_log_level_returns_to_the_parents_when_deleted(logger: logging.Logger) -
         (Alteration("broker.unknown", SET, "INFO"), ErrorCode.INVALID_CONFIG),
         (Alteration("ROOT", SET, "LOUD"), ErrorCode.INVALID_CONFIG),
         (Alteration("ROOT", DELETE, None), ErrorCode.INVALID_REQUEST),
+        (Alteration("root", DELETE, None), ErrorCode.INVALID_REQUEST),
         (Alteration("ROOT", APPEND, "INFO"), ErrorCode.INVALID_REQUEST),
     ],
 )
@@ -133,3 +140,15 @@ def test_log_level_change_fails_when_invalid(alteration: Alteration, code: Error
     with pytest.raises(KafkaError) as refusal:
         check_logger_alterations([alteration])
     assert refusal.value.code is code
+
+
+@pytest.mark.parametrize("name", KAFKA_LOGGERS)
+def test_kafkas_name_changes_the_logger_of_a_module(name: str) -> None:
+    module = import_module(KAFKA_LOGGERS[name])
+    check_logger_alterations([Alteration(name, SET, "TRACE")])
+    alter_loggers([Alteration(name, SET, "TRACE")])
+    try:
+        assert level_of(name) == "TRACE"
+        assert logging.getLogger(module.__name__).isEnabledFor(logging.DEBUG)
+    finally:
+        alter_loggers([Alteration(name, DELETE, None)])

@@ -25,9 +25,6 @@ from millstream.protocol.errors import KafkaError
 RECORDING = json.loads((Path(__file__).parent / "kafka_configs.json").read_text())
 GIVEN = RECORDING["given"]
 
-TOPIC_DIFFERENCES = {
-    "max.decompressed.message.bytes": "without this limit, no broker setting provides the default",
-}
 NO_DEFAULT = "Kafka has no default"
 OTHER_DEFAULT = "docs/reference/configuration.md explains the different default"
 ONLY_RESTART = "listeners cannot change while the broker runs"
@@ -110,7 +107,7 @@ def test_static_settings_are_described_like_kafka(started: BrokerConfig) -> None
 
     for resource in ("plain topic", "typed topic"):
         assert ours[resource].keys() == kafkas[resource].keys()
-        assert differing(ours[resource], kafkas[resource]) == set(TOPIC_DIFFERENCES)
+        assert not differing(ours[resource], kafkas[resource])
     for resource in ("plain group", "typed group"):
         assert differing(ours[resource], kafkas[resource]) == set(GROUP_DIFFERENCES)
     assert differing(ours["broker"], kafkas["broker"]) == set(BROKER_DIFFERENCES)
@@ -124,7 +121,7 @@ def test_dynamic_settings_are_described_like_kafka(started: BrokerConfig) -> Non
 
     kafkas = {resource: RECORDING["static"][resource] | RECORDING["altered"][resource] for resource in ours}
     for resource in ("plain topic", "typed topic"):
-        assert differing(ours[resource], kafkas[resource]) == set(TOPIC_DIFFERENCES)
+        assert not differing(ours[resource], kafkas[resource])
     assert differing(ours["broker"], kafkas["broker"]) == set(ALTERED_BROKER_DIFFERENCES)
     assert ours["all brokers"] == kafkas["all brokers"]
 

@@ -59,6 +59,10 @@ def test_level_is_not_raised_when_one_node_does_not_support_it() -> None:
     assert lacking.endswith("Node 2 does not support this feature.")
 
 
+def test_kafkas_feature_that_is_always_off_can_be_turned_off() -> None:
+    assert decide(at_level(NEWEST_LEVEL), "eligible.leader.replicas.version", 0, SAFE) == []
+
+
 def test_level_is_not_raised_when_the_supported_levels_of_a_node_are_unknown() -> None:
     assert "Node 3 is not connected" in refusal(cluster_of(3), METADATA_VERSION, NEWEST_LEVEL, others={3: None})
     assert decide(at_level(NEWEST_LEVEL), METADATA_VERSION, NEWEST_LEVEL, others={3: None}) == []
@@ -75,7 +79,7 @@ def test_level_is_not_raised_when_the_supported_levels_of_a_node_are_unknown() -
             UPGRADE,
             "transaction.version, group.version, share.version, streams.version: name one of them, not a release",
         ),
-        ("eligible.leader.replicas.version", 0, SAFE, "Feature eligible.leader.replicas.version not found."),
+        ("no.such.version", 0, SAFE, "Feature no.such.version not found."),
         (METADATA_VERSION, -1, UPGRADE, "A feature version cannot be less than 0."),
         (METADATA_VERSION, NEWEST_LEVEL, 0, "The controller does not support the given upgrade type."),
         (METADATA_VERSION, FIRST_LEVEL, UPGRADE, "without setting the upgrade type to either safe or unsafe downgrade"),

@@ -113,7 +113,6 @@ def test_broker_describes_only_its_own_settings(node: MetadataNode) -> None:
     ("kind", "name", "code"),
     [
         (TOPIC, "payments", ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
-        (TOPIC, "", ErrorCode.INVALID_REQUEST),
         (CLIENT_METRICS, "", ErrorCode.INVALID_REQUEST),
         (GROUP, "", ErrorCode.INVALID_REQUEST),
         (99, "x", ErrorCode.INVALID_REQUEST),
@@ -127,6 +126,11 @@ def test_request_is_refused_when_the_resource_is_unknown_or_has_no_settings(
     assert result.error_message
     response = alter(node, kind, name, ("retention.ms", SET, "5"))
     assert response.error_code == code
+
+
+def test_invalid_topic_name_is_refused_with_kafkas_error_codes(node: MetadataNode) -> None:
+    assert {describe(node, TOPIC, name).error_code for name in ("", "no name")} == {ErrorCode.INVALID_TOPIC_EXCEPTION}
+    assert alter(node, TOPIC, "", ("retention.ms", SET, "5")).error_code == ErrorCode.INVALID_REQUEST
 
 
 def test_cluster_wide_setting_applies_to_topics_that_do_not_set_it(node: MetadataNode) -> None:
@@ -158,6 +162,56 @@ def test_setting_returns_to_its_default_when_it_is_deleted(node: MetadataNode) -
     assert config.value == "3600000"
 
 
+@pytest.mark.parametrize(
+    ("kind", "name"), [(TOPIC, "orders"), (BROKER, "1"), (BROKER, ""), (GROUP, "billing"), (CLIENT_METRICS, "latency")]
+)
+@pytest.mark.parametrize("key", ["no.such.name", "num.partitions", "listener.name.a.no.such.name"])
+def test_removing_a_setting_that_is_not_set_succeeds(node: MetadataNode, kind: int, name: str, key: str) -> None:
+    assert alter(node, kind, name, (key, DELETE, None)).error_code == ErrorCode.NONE
+    assert node.image.configs == {}
+
+
+@pytest.mark.parametrize("broker", ["1", ""])
+@pytest.mark.parametrize(
+    ("key", "value", "shown"),
+    [
+        ("listener.name.inside.ssl.truststore.type", "PKCS12", "PKCS12"),
+        ("listener.name.inside.ssl.keystore.location", "node.p12", "node.p12"),
+        ("listener.name.inside.ssl.keystore.password", "secret", None),
+        ("listener.name.inside.plain.sasl.jaas.config", "secret", None),
+        ("listener.name.inside.num.network.threads", "4", "4"),
+        ("leader.replication.throttled.rate", "1000", "1000"),
+        ("follower.replication.throttled.rate", "1000", "1000"),
+        ("replica.alter.log.dirs.io.max.bytes.per.second", "1000", "1000"),
+    ],
+)
+def test_throttles_and_settings_of_listeners_are_described_while_they_are_set(
+    node: MetadataNode, broker: str, key: str, value: str, shown: str | None
+) -> None:
+    assert alter(node, BROKER, broker, (key, SET, value)).error_code == ErrorCode.NONE
+
+    for described in (describe(node, BROKER, "1", key), describe(node, BROKER, broker, key)):
+        (entry,) = described.configs
+        assert (entry.value, entry.is_sensitive, entry.read_only) == (shown, shown is None, False)
+        assert (entry.synonyms[0].name, entry.synonyms[0].value) == (key, shown)
+
+    assert alter(node, BROKER, broker, (key, DELETE, None)).error_code == ErrorCode.NONE
+    assert describe(node, BROKER, "1", key).configs == []
+
+
+def test_throttle_of_directories_is_not_stored_under_the_name_that_earlier_releases_refuse(node: MetadataNode) -> None:
+    key = "replica.alter.log.dirs.io.max.bytes.per.second"
+    assert alter(node, BROKER, "1", (key, SET, "1000")).error_code == ErrorCode.NONE
+    assert key not in node.image.broker_configs(1)
+
+
+def test_internal_setting_of_a_topic_is_described_while_it_is_set(node: MetadataNode) -> None:
+    key = "internal.segment.bytes"
+    assert describe(node, TOPIC, "orders", key).configs == []
+    alter(node, TOPIC, "orders", (key, SET, "1000"))
+    assert [entry.value for entry in describe(node, TOPIC, "orders", key).configs] == ["1000"]
+
+
 def test_settings_do_not_change_when_the_request_only_validates(node: MetadataNode) -> None:
     assert alter(node, TOPIC, "orders", ("retention.ms", SET, "5"), validate_only=True).error_code == ErrorCode.NONE
     assert node.image.topic_configs("orders") == {}
@@ -170,6 +224,7 @@ def test_settings_do_not_change_when_the_request_only_validates(node: MetadataNo
         (TOPIC, "orders", "retention.ms", "-5", ErrorCode.INVALID_CONFIG),
         (BROKER, "1", "num.partitions", "5", ErrorCode.INVALID_REQUEST),
         (BROKER, "", "log.segment.bytes", "5", ErrorCode.INVALID_REQUEST),
+        (BROKER, "1", "listener.name.a.max.connections", "many", ErrorCode.INVALID_REQUEST),
         (LOGGER, "1", "no.such.logger", "INFO", ErrorCode.INVALID_CONFIG),
         (GROUP, "billing", "consumer.session.timeouts", "50000", ErrorCode.INVALID_CONFIG),
         (GROUP, "billing", "consumer.session.timeout.ms", "44999", ErrorCode.INVALID_CONFIG),
@@ -309,6 +364,7 @@ def test_subscription_to_client_metrics_is_described_with_its_defaults(node: Met
     [
         ("interval", "1000", ErrorCode.INVALID_REQUEST),
         ("interval.ms", "99", ErrorCode.INVALID_REQUEST),
+        ("interval.ms", "soon", ErrorCode.INVALID_CONFIG),
         ("match", "client_id", ErrorCode.INVALID_CONFIG),
         ("match", "color=red", ErrorCode.INVALID_CONFIG),
         ("match", "client_id=(", ErrorCode.INVALID_CONFIG),

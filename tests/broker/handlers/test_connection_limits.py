@@ -29,7 +29,9 @@ def connect_and_request_metadata(bootstrap: str) -> None:
         client.call(MetadataRequest(topics=[]), version=9)
 
 
-@pytest.mark.parametrize("limit", ["max.connections", "max.connections.per.ip"])
+@pytest.mark.parametrize(
+    "limit", ["max.connections", "max.connections.per.ip", "listener.name.plaintext.max.connections"]
+)
 def test_connection_limit_applies_immediately_when_it_is_changed(start_broker: StartBroker, limit: str) -> None:
     broker = start_broker()
     with RawClient(broker.bootstrap) as first:
@@ -38,6 +40,22 @@ def test_connection_limit_applies_immediately_when_it_is_changed(start_broker: S
             connect_and_request_metadata(broker.bootstrap)
         alter(first, limit, "2")
         connect_and_request_metadata(broker.bootstrap)
+
+
+def test_limit_of_one_listener_leaves_the_others_open(start_broker: StartBroker) -> None:
+    inside, outside = (f"127.0.0.1:{port}" for port in free_ports(2))
+    start_broker(
+        {
+            "listeners": f"INSIDE://{inside},OUTSIDE://{outside}",
+            "listener.security.protocol.map": "INSIDE:PLAINTEXT,OUTSIDE:PLAINTEXT",
+            "listener.name.outside.max.connections": "1",
+        }
+    )
+    with RawClient(inside), RawClient(outside) as first:
+        first.call(MetadataRequest(topics=[]), version=9)
+        with pytest.raises(ConnectionError):
+            connect_and_request_metadata(outside)
+        connect_and_request_metadata(inside)
 
 
 def test_override_replaces_the_connection_limit_of_an_address(start_broker: StartBroker) -> None:

@@ -9,6 +9,8 @@ import pytest
 from support.log.batches import NOW_MS, batch
 
 from millstream.broker.log import AppendOrigin, LogConfig, limits_of, validate
+from millstream.broker.log.validation import InvalidRecords
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import BatchTooLarge, Buffer, Compression, Record, build_batch, write_message_set
 
 RANDOM = Random(1)
@@ -78,3 +80,23 @@ def test_large_batch_is_validated_on_a_worker_thread_when_it_must_be_compressed(
 
 def test_record_of_10_mb_is_validated_on_the_event_loop() -> None:
     check_on_loop(batch(bytes(10 << 20)))
+
+
+@pytest.mark.parametrize("codec", [codec for codec in Compression if codec is not Compression.NONE])
+def test_only_single_compressed_records_are_limited_by_their_unpacked_size(codec: Compression) -> None:
+    # A record without a key has 7 bytes beside a value of this size.
+    config = LogConfig(max_decompressed_message_bytes=507)
+    check_on_loop(batch(*[bytes(500)] * 10, compression=codec), config)
+    check_on_loop(batch(bytes(4096)), config)
+
+    with pytest.raises(InvalidRecords, match=r"508 bytes .* max.decompressed.message.bytes=507") as refused:
+        check_on_loop(batch(b"small", bytes(501), compression=codec), config)
+
+    assert refused.value.code is ErrorCode.INVALID_RECORD
+    assert [index for index, _ in refused.value.record_errors] == [1]
+
+
+def test_compressed_message_of_an_old_client_is_limited_by_its_unpacked_size() -> None:
+    old = write_message_set([Record(0, NOW_MS, None, bytes(600))], 1, Compression.GZIP)
+    with pytest.raises(InvalidRecords):
+        check_on_loop(old, LogConfig(max_decompressed_message_bytes=512))
