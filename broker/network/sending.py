@@ -120,7 +120,8 @@ def _send_directly(descriptor: int, pieces: Sequence[Piece]) -> tuple[Sequence[P
                 if isinstance(piece, _IN_MEMORY):
                     sent = connected.send(memoryview(piece)[:size], _MORE_FOLLOWS if index + 1 < len(pieces) else 0)
                 else:
-                    file = piece.descriptor()
+                    # On macOS and FreeBSD, a count of 0 would send the whole rest of the file.
+                    file = piece.descriptor() if size else None
                     sent = os.sendfile(descriptor, file, piece.position, size) if file is not None else 0
             except OSError:
                 sent = 0

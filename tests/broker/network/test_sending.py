@@ -22,7 +22,7 @@ from support.log.batches import NOW_MS
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import LogConfig, LogManager, PartitionLog
-from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, TlsRules
+from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, TlsRules, sending
 from millstream.broker.network.connection import UNREAD_BYTES_MAX, Connection
 from millstream.broker.network.sending import (
     BUFFERED_BYTES_MAX,
@@ -77,6 +77,7 @@ def sent_from_files(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     sendfile = os.sendfile
 
     def counted(*arguments: Any) -> int:
+        assert arguments[3] > 0, "macOS sends the rest of the file if the count is 0"
         taken.append(sendfile(*arguments))
         return taken[-1]
 
@@ -466,3 +467,17 @@ async def until_held(served: Served) -> None:
 def answer_held(served: Served) -> None:
     for deferred, response in served.held:
         deferred.resolve(response)
+
+
+def test_sendfile_never_gets_a_count_of_0_when_the_limit_of_an_iteration_ends_before_a_stored_piece(
+    log: PartitionLog, sent_from_files: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    header = b"h" * 40
+    monkeypatch.setattr(sending, "DIRECT_BYTES_MAX", len(header))  # small enough for the buffer of any socket
+    stored = log.read(0, max_bytes=200_000, max_offset=log.log_end_offset, stored_bytes_min=STORED_BYTES_MIN).stored
+    one, other = socket.socketpair()
+    with one, other:
+        [rest], may_continue = sending._send_directly(one.fileno(), [header, stored])
+        assert other.recv(1000) == header
+    assert may_continue and rest.read() == stored.read()
+    assert not sent_from_files
