@@ -197,7 +197,8 @@ class Checkpoints:
             unfinished.return_work()
             self._directories.has_changed |= unfinished.sync_root
         # Logs that change from now on only matter to later journal entries.
-        return (yield from self.begin_some([log for log in self.dirty if logs is None or log in logs]))
+        wanted = self.dirty if logs is None else set(logs)
+        return (yield from self.begin_some([log for log in self.dirty if log in wanted]))
 
     def begin_some(self, logs: list[PartitionLog]) -> Steps[Checkpoint]:
         """Begin the checkpoint of all these logs or of none. Logs that failed or were deleted are skipped.

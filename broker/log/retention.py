@@ -8,8 +8,8 @@ If segments are copied to an object store (KIP-405), `local.retention.*` replace
 segments are deleted. Expired copies are deleted by `broker.tiering`.
 
 The files stay until a checkpoint has made the new log start offset durable. Otherwise a crash could restore some of
-them and leave a gap. They are then renamed to `.deleted`, and a worker thread removes them after
-`file.delete.delay.ms`.
+them and leave a gap. The node makes one for these logs directly after the retention check. The files are then renamed
+to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
 """
 
 from __future__ import annotations

@@ -41,6 +41,8 @@ CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
 OFFLINE_RETRY_S = 5.0
 DESCRIPTORS_CHECK_S = 1.0
+# How often deleted files are removed. A topic can have a shorter delay than the broker.
+REMOVAL_CHECK_S = 1.0
 LATE_TRANSACTIONS_CHECK_S = 300.0
 # Lower limit, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
 COMPACTION_PERIOD_S_MIN = 0.1
@@ -105,7 +107,7 @@ class Housekeeping:
         background.every(LATE_TRANSACTIONS_CHECK_S, "late transactions", self._late_transactions.check)
         background.every(OFFLINE_RETRY_S, "offline partitions", self._open_offline)
         background.every(DESCRIPTORS_CHECK_S, "descriptors", self._check_descriptors)
-        background.every(min(10.0, config.log_segment_delete_delay_ms / 1000 + 1), "removal", self._remove_deleted)
+        background.every(REMOVAL_CHECK_S, "removal", self._remove_deleted)
 
     # --- checkpoints -------------------------------------------------------------------------------------------
 
@@ -170,6 +172,17 @@ class Housekeeping:
         await in_worker(self._journal.trim, checkpoint.sequence)
         self._journal_bytes_kept = self._journal.size_bytes
 
+    async def _sync_now(self, logs: list[PartitionLog]) -> None:
+        """Make a checkpoint of only these logs. The next one of all logs may be a minute away."""
+        with self._changing_files() as is_allowed:
+            if not logs or not is_allowed or self._checkpoint_failure:
+                return
+            try:
+                async with self._checkpoint_lock:
+                    await self._sync(self._logs.begin_checkpoint_steps(0, logs))
+            except StorageError as error:
+                self._checkpoint_failed(error)
+
     async def _sync(self, steps: Steps[Checkpoint]) -> Checkpoint:
         """Only one at a time: the caller holds the lock."""
         checkpoint = await self._slices.run(steps)
@@ -183,31 +196,42 @@ class Housekeeping:
 
     async def apply_retention(self) -> None:
         """Delete expired segments of all partitions."""
+        shortened = []
         for count, partition in enumerate(list(self._partitions)):
-            self._retain(partition)
+            if self._retain(partition):
+                shortened.append(partition.log)
             if count % LOGS_PER_STEP == LOGS_PER_STEP - 1:
                 await asyncio.sleep(0)
+        await self._free_space(shortened)
         expiration_ms = self._config().producer_id_expiration_ms
         await self._slices.run(self._logs.expire_producers(self._clock.expiry_ms(), expiration_ms))
 
-    def _retain(self, partition: Partition) -> None:
+    async def _free_space(self, logs: list[PartitionLog]) -> None:
+        """The files of deleted segments stay until the new start of their log is durable."""
+        if logs:
+            await self._sync_now(logs)
+            await self._remove_deleted()
+
+    def _retain(self, partition: Partition) -> bool:
+        """Returns whether segments were deleted."""
         log = partition.log
         if log.failure:
-            return  # the log was deleted in the meantime, and its directory may belong to another log now
+            return False  # the log was deleted in the meantime, and its directory may belong to another log now
         if self._cleaner.is_compacting(log):
             # The compaction would have to start again, and a long one would never end.
             self._postponed_retention = partition
-            return
+            return False
         try:
             deleted = self._logs.apply_retention(
                 log, self._clock.expiry_ms(), partition.high_watermark, self._copied_end_offset(partition)
             )
         except StorageError as error:
             logger.error("retention of %s failed; the next check tries again: %s", log, error)
-            return
+            return False
         if deleted:
             start = log.log_start_offset
             logger.info("retention deleted %d segments of %s, which now starts at offset %d", deleted, log, start)
+        return deleted > 0
 
     # --- compaction --------------------------------------------------------------------------------------------
 
@@ -217,23 +241,12 @@ class Housekeeping:
     async def _compact(self) -> None:
         """Compact all logs that are due, the dirtiest first."""
         async with self._compaction_lock:
-            await self._sync_before_compaction()
+            # Only synced segments can be compacted.
+            await self._sync_now(self._cleaner.waiting_for_checkpoint(self._clock.now_ms(), self._high_watermark_of))
             while (work := self._cleaner.choose(self._clock.now_ms(), self._high_watermark_of)) is not None:
                 with self._changing_files() as is_allowed:
                     if not is_allowed or not await self._compact_one(work):
                         return
-
-    async def _sync_before_compaction(self) -> None:
-        """Only synced segments can be compacted. The next checkpoint may be a minute away."""
-        logs = self._cleaner.waiting_for_checkpoint(self._clock.now_ms(), self._high_watermark_of)
-        with self._changing_files() as is_allowed:
-            if not logs or not is_allowed or self._checkpoint_failure:
-                return
-            try:
-                async with self._checkpoint_lock:
-                    await self._sync(self._logs.begin_checkpoint_steps(0, logs))
-            except StorageError as error:
-                self._checkpoint_failed(error)
 
     async def compact_everything(self) -> None:
         """Compact all logs with `cleanup.policy=compact` up to their end, whether they are due or not. For tests."""
@@ -255,8 +268,8 @@ class Housekeeping:
         """Returns False if the next compaction should wait for the back-off."""
         may_continue = await self._run_compaction(work)
         partition, self._postponed_retention = self._postponed_retention, None
-        if partition is not None:
-            self._retain(partition)
+        if partition is not None and self._retain(partition):
+            await self._free_space([partition.log])
         return may_continue
 
     async def _run_compaction(self, work: Cleanable) -> bool:

@@ -56,7 +56,7 @@ def read_all(broker: BrokerProcess, topic: str) -> list[tuple[int, str, str | No
 
 
 def segments(broker: BrokerProcess, topic: str) -> list[Path]:
-    return sorted((broker.data_directory / f"{topic}-0").glob("*.log"))
+    return sorted((broker.data_directory / f"{topic}-0").glob("*.log*"))
 
 
 def test_compaction_keeps_the_latest_value_of_each_key_at_its_offset(start_broker: StartBroker) -> None:
@@ -84,8 +84,11 @@ def test_compaction_keeps_the_latest_value_of_each_key_at_its_offset(start_broke
 
 
 def test_retention_by_size_deletes_old_segments_and_their_files(start_broker: StartBroker) -> None:
-    broker = start_broker(QUICK)
-    create(broker, "trimmed", {"internal.segment.bytes": "20000", "retention.bytes": "40000"})
+    """It does not wait for the periodic checkpoint."""
+    hourly = {"log.flush.offset.checkpoint.interval.ms": "3600000", "log.segment.delete.delay.ms": "3600000"}
+    broker = start_broker(QUICK | hourly)
+    configs = {"internal.segment.bytes": "20000", "retention.bytes": "40000", "file.delete.delay.ms": "0"}
+    create(broker, "trimmed", configs)
     records = keyed_batch([(b"k", b"x" * 1000)] * 10, timestamp=int(time.time() * 1000))
     with RawClient(broker.bootstrap) as client:
         for _ in range(30):
@@ -100,10 +103,7 @@ def test_retention_by_size_deletes_old_segments_and_their_files(start_broker: St
     assert [found[0][0], found[-1][0]] == [260, 299]
     broker.kill()
     broker.start()
-    # After a kill, records may come back that retention had just deleted, but none that were deleted earlier.
-    again = read_all(broker, "trimmed")
-    assert again[-1] == found[-1]
-    assert 0 < again[0][0] <= found[0][0]
+    assert read_all(broker, "trimmed") == found
 
 
 def test_growing_journal_continues_in_a_prepared_segment(start_broker: StartBroker) -> None:
