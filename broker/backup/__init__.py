@@ -8,6 +8,7 @@ from millstream.broker.backup.cloning import clone_backup
 from millstream.broker.backup.completeness import Completeness, some_of
 from millstream.broker.backup.copying import create_backup
 from millstream.broker.backup.manifest import Manifest
+from millstream.broker.backup.reconciling import Reconciled
 from millstream.broker.backup.recovering import Recovered, recover_partitions
 from millstream.broker.backup.restoring import Checked, check_backup, restore_backup
 
@@ -15,6 +16,7 @@ __all__ = [
     "Checked",
     "Completeness",
     "Manifest",
+    "Reconciled",
     "Recovered",
     "check_backup",
     "clone_backup",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -18,10 +18,11 @@ from millstream.broker.backup.completeness import (
 )
 from millstream.broker.backup.copying import COPY_BYTES, sync_files
 from millstream.broker.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
+from millstream.broker.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
 from millstream.broker.controller.mirrors import SetTopicState, decide_mirror_change
-from millstream.broker.log import Disk, parse_directory_name, verified_batches
+from millstream.broker.log import BOOT_ID, Disk, parse_directory_name, verified_batches
 from millstream.broker.metadata import (
     NO_LEADER,
     MetadataDelta,
@@ -34,22 +35,27 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata_log import (
     begin_new_cluster,
+    is_voter,
     new_uuid,
     read_meta_properties,
+    read_metadata,
     uuid_text,
     write_meta_properties,
 )
-from millstream.broker.platform.data_directory import DirectoryLock
+from millstream.broker.platform.data_directory import DirectoryLock, create_private
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed
 
 # Created by file systems in their root directory.
 IGNORED = {"lost+found"}
+INCOMPLETE_METADATA = f"{METADATA}.incomplete"
 
 
 @dataclass(slots=True)
 class Checked:
-    """`missing`: partitions that are empty in the new cluster, because the node had no replica of them."""
+    """`missing`: partitions that are empty in the new cluster, because the node had no replica of them.
+
+    `segment_ends`: where the segments of each partition end, by node id and directory."""
 
     manifest: Manifest
     partitions: int
@@ -58,6 +64,8 @@ class Checked:
     bytes: int = 0
     missing: Sequence[str] = ()
     completeness: Completeness = field(default_factory=Completeness)
+    segment_ends: dict[tuple[int, str], int] = field(default_factory=dict)
+    reconciled: Reconciled = field(default_factory=Reconciled)
 
 
 def check_backup(
@@ -105,14 +113,16 @@ def _check_files(backup: str, manifest: Manifest, checked: Checked, on_read: Cal
             what = "is missing" if found is None else f"is damaged: it has {found} bytes instead of {size}"
             raise CorruptionError(f"{path} {what}")
         if name.endswith(".log"):
-            _check_log(path, size, crc, checked)
+            key = (manifest.node_id, name.partition("/")[0])
+            checked.segment_ends[key] = max(checked.segment_ends.get(key, 0), _check_log(path, size, crc, checked))
         elif crc_of(path) != crc:
             raise CorruptionError(_where_damaged(backup, name))
         checked.bytes += size
         on_read(size)
 
 
-def _check_log(path: str, size: int, crc: int, checked: Checked) -> None:
+def _check_log(path: str, size: int, crc: int, checked: Checked) -> int:
+    """Returns the end offset of the segment."""
     disk = Disk(ReadOnlyFilesystem(), 1)
     position, offset, found = 0, int(os.path.basename(path)[:20]), 0
     for _, batch, header in verified_batches(disk, path, 0, size):
@@ -123,6 +133,7 @@ def _check_log(path: str, size: int, crc: int, checked: Checked) -> None:
     disk.close()
     if position != size or found != crc:
         raise CorruptionError(f"{path} is damaged at byte {position} (offset {offset})")
+    return offset
 
 
 def crc_of(path: str) -> int:
@@ -166,7 +177,29 @@ def restore_backup(
     if as_new_cluster:
         require_one_process(backup)
     checked = check_backup(backup, on_copied, accept_loss=accept_loss)
-    checked.missing = _restore(backup, data, checked.manifest, on_copied, as_new_cluster=as_new_cluster)
+    parts = _parts(backup)
+    filesystem, metadata = OsFilesystem(), f"{data}/{INCOMPLETE_METADATA}"
+    lock = DirectoryLock(data)
+    try:
+        lock.claim()
+        for part, manifest in parts.items():
+            _copy(
+                f"{backup}{part}", f"{data}{part}", manifest, INCOMPLETE_METADATA if not part else METADATA, on_copied
+            )
+        has_peers = len(read_metadata(filesystem, metadata).brokers) > 1
+        if as_new_cluster:
+            checked.missing = separate(checked.manifest, data, metadata)
+        # With these values of `flush`, the partitions of one node have no common moment.
+        has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
+        if has_peers or not has_journals:
+            moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
+            checked.reconciled = _reconcile(
+                data, parts, None if moment_ms is None else Moment(moment_ms, checked.segment_ends)
+            )
+        filesystem.rename(metadata, f"{data}/{METADATA}")
+        filesystem.sync_directory(data)
+    finally:
+        lock.release()
     return checked
 
 
@@ -179,38 +212,29 @@ def require_one_process(backup: str) -> None:
         )
 
 
-def _restore(
-    backup: str, data: str, manifest: Manifest, on_copied: Callable[[int], None], *, as_new_cluster: bool
-) -> Sequence[str]:
-    """Returns the partitions that are empty in the new cluster."""
-    missing: Sequence[str] = ()
-    names = list(manifest.files)
-    lock = DirectoryLock(data)
-    try:
-        lock.claim()
-        for number in manifest.processes:
-            part = f"{backup}/{PROCESSES_DIRECTORY}/{number}"
-            _restore(
-                part, f"{data}/{PROCESSES_DIRECTORY}/{number}", read_manifest(part), on_copied, as_new_cluster=False
-            )
-        metadata = f"{METADATA}.incomplete"
-        renamed = {
-            name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name for name in names
-        }
-        for name, target in renamed.items():
-            os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
-            shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
-            shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
-            on_copied(manifest.files[name][0])
-        sync_files(data, renamed.values())
-        if as_new_cluster:
-            missing = separate(manifest, data, f"{data}/{metadata}")
-        filesystem = OsFilesystem()
-        filesystem.rename(f"{data}/{metadata}", f"{data}/{METADATA}")
-        filesystem.sync_directory(data)
-    finally:
-        lock.release()
-    return missing
+def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: Callable[[int], None]) -> None:
+    """Copy the files of one node. Its metadata log gets the name `metadata`."""
+    create_private(data)
+    renamed = {
+        name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name
+        for name in manifest.files
+    }
+    for name, target in renamed.items():
+        os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
+        shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
+        shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
+        on_copied(manifest.files[name][0])
+    sync_files(data, renamed.values())
+
+
+def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) -> Reconciled:
+    """Changes nothing if the cluster has other nodes: their replicas would differ."""
+    metadata = f"{data}/{INCOMPLETE_METADATA}"
+    image = read_metadata(OsFilesystem(), metadata)
+    directories = {manifest.node_id: f"{data}{part}" for part, manifest in parts.items()}
+    if not is_whole_cluster(image, set(directories)) or not is_voter(OsFilesystem(), metadata, parts[""].node_id):
+        return Reconciled()
+    return reconcile(directories, metadata, image, moment)
 
 
 # Turns a restored node into a cluster of its own.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Annotated
 
@@ -19,7 +20,7 @@ from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.text import size_text
 
 if TYPE_CHECKING:
-    from millstream.broker.backup import Checked, Completeness, Recovered
+    from millstream.broker.backup import Checked, Completeness, Reconciled, Recovered
 
 DEFAULT_DATA = "data"
 
@@ -121,6 +122,7 @@ def restore(
         f"{partitions}, {records}, {size_text(checked.bytes)}.{verdict}"
     )
     _say_gaps(gaps)
+    _say_changes(checked.reconciled)
     if not check:
         say(f"It was restored to {data}. Start the node with node.id={manifest.node_id}.")
     if checked.missing:
@@ -139,6 +141,25 @@ def _say_gaps(gaps: Completeness) -> None:
     ):
         if names:
             say(f"{what}: {some_of(names)}.")
+
+
+def _say_changes(reconciled: Reconciled) -> None:
+    from millstream.broker.backup import some_of
+
+    transactions = reconciled.transactions
+    for names, what in (
+        (
+            reconciled.cut,
+            "So that all partitions fit together, records from the last moments of the backup were dropped in",
+        ),
+        (transactions.committed, "Open transactions were committed, as their coordinators had decided, in"),
+        (transactions.aborted, "Open transactions were aborted in"),
+        (transactions.fenced, "Producers with these transactional ids must start again:"),
+        (reconciled.groups, "These groups stood beyond the end of a partition, and continue at its end:"),
+        (reconciled.offline, "Transactions and groups were not checked, because these partitions cannot be opened:"),
+    ):
+        if names:
+            say(f"{what} {some_of(sorted(set(names)))}.")
 
 
 def _gaps(gaps: Completeness) -> dict[str, object]:
@@ -169,6 +190,7 @@ def _as_object(checked: Checked) -> dict[str, object]:
         "records": checked.records,
         "bytes": checked.bytes,
         "missing": checked.missing,
+        "reconciled": asdict(checked.reconciled),
     } | _gaps(checked.completeness)
 
 

@@ -12,6 +12,7 @@ from millstream.broker.coordination.decision import (
     TransactionalProducer,
 )
 from millstream.broker.coordination.partition_runtime import CoordinatorPartition, Shard
+from millstream.broker.coordination.records import batches, load
 from millstream.broker.coordination.runtime import (
     Coordinator,
     CoordinatorRegistry,
@@ -34,6 +35,8 @@ __all__ = [
     "Shard",
     "TimerKey",
     "TransactionalProducer",
+    "batches",
     "java_string_hash",
+    "load",
     "partition_for",
 ]

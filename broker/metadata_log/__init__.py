@@ -16,10 +16,12 @@ from millstream.broker.metadata_log.meta_properties import (
     write_meta_properties,
 )
 from millstream.broker.metadata_log.offline import (
+    append_as_only_voter,
     begin_new_cluster,
     create_first_log,
     dump_entry,
     dump_snapshot,
+    is_voter,
     read_metadata,
 )
 from millstream.broker.metadata_log.peers import MemberAddresses
@@ -38,12 +40,14 @@ __all__ = [
     "RaftTransport",
     "Transport",
     "WrongDirectory",
+    "append_as_only_voter",
     "begin_new_cluster",
     "check_meta_properties",
     "create_first_log",
     "dump_entry",
     "dump_snapshot",
     "find_meta_properties",
+    "is_voter",
     "load_or_create_meta_properties",
     "new_uuid",
     "read_meta_properties",

@@ -227,6 +227,13 @@ class LogStorage:
         )
         return snapshot
 
+    def append_in_new_term(self, node_id: int, data: bytes) -> None:
+        """Durably append an entry, as if this node had been elected. Only for a stopped node; close the log next."""
+        term = self._hard_state.term + 1
+        self._stage_hard_state(HardState(term, node_id, self._hard_state.committed))
+        self._journal.enqueue(ENTRY, [_ENTRY.pack(term, self.last_index() + 1, EntryKind.NORMAL), data])
+        self.commit()
+
     def _stage_hard_state(self, hard_state: HardState) -> None:
         payload = _HARD_STATE.pack(hard_state.term, hard_state.voted_for, hard_state.committed)
         self._journal.enqueue(HARD_STATE, [payload])

@@ -1,4 +1,4 @@
-"""The metadata log of a node that does not run: read it, print it, or begin a new cluster with its metadata."""
+"""The metadata log of a node that does not run: read it, print it, append to it, or begin a new cluster with it."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ from millstream.broker.metadata import (
     MetadataRecord,
     UnknownMetadata,
     UserScramCredentialRecord,
+    allowed_formats,
     decode_records,
     decode_snapshot,
+    encode_records,
+    omit_newer_fields,
     require_supported,
 )
 from millstream.broker.metadata_log.log_storage import (
@@ -66,6 +69,27 @@ def create_first_log(filesystem: Filesystem, directory: str, image: MetadataImag
     create_log(
         filesystem, directory, snapshot_of(image, index=image.metadata_offset, term=1, configuration=configuration)
     )
+
+
+def is_voter(filesystem: Filesystem, directory: str, node_id: int) -> bool:
+    """Whether the log shows that this node is a controller. It always does for the only one. Raises StorageError."""
+    storage = open_log(filesystem, directory, QuorumSettings(Configuration()))
+    try:
+        return storage.hard_state().voted_for == node_id or node_id in storage.snapshot().configuration.voters
+    finally:
+        storage.close()
+
+
+def append_as_only_voter(
+    filesystem: Filesystem, directory: str, node_id: int, records: Sequence[MetadataRecord]
+) -> None:
+    """Append records that the node commits at its next start. No other node may have a vote. Raises StorageError."""
+    storage = open_log(filesystem, directory, QuorumSettings(Configuration()))
+    try:
+        record_format = allowed_formats(_everything_in(storage)).record_format
+        storage.append_in_new_term(node_id, encode_records(omit_newer_fields(records, record_format)))
+    finally:
+        storage.close()
 
 
 def read_metadata(filesystem: Filesystem, directory: str) -> MetadataImage:
