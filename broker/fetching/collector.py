@@ -130,7 +130,9 @@ class Collector:
                     remaining, at_least_one_batch = 0, False
             data.diverging_epoch = diverging_epoch(partition, request.last_fetched_epoch, request.fetch_offset)
             if data.diverging_epoch.epoch != -1:
-                remaining, at_least_one_batch = 0, False
+                # The offset may be beyond the end. OFFSET_OUT_OF_RANGE would make the consumer reset its position.
+                _set_offsets(data, partition)
+                return data
             try:
                 read = partition.read(
                     request.fetch_offset,
@@ -177,9 +179,7 @@ class Collector:
         """Whether the records are only in object storage. If so, add them to `remote_reads`."""
         if self.remote_records is None or not self.remote_records.covers(partition, target.request.fetch_offset):
             return False
-        data.high_watermark = partition.high_watermark
-        data.last_stable_offset = partition.last_stable_offset
-        data.log_start_offset = partition.log_start_offset
+        _set_offsets(data, partition)
         self.remote_reads.append(RemoteRead(partition, target.request, data))
         return True
 
@@ -218,6 +218,12 @@ class Collector:
         except KafkaError as error:
             data.error_code, converted = error.code, bytearray()
         data.records = bytes(converted)
+
+
+def _set_offsets(data: PartitionData, partition: Partition) -> None:
+    data.high_watermark = partition.high_watermark
+    data.last_stable_offset = partition.last_stable_offset
+    data.log_start_offset = partition.log_start_offset
 
 
 def _ends_wait(data: PartitionData) -> bool:

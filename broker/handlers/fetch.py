@@ -1,7 +1,7 @@
 """Fetch (API key 1): reads record batches.
 
-- Record formats: v0 and v1 return messages of format 0, v2 and v3 of format 1, later versions record batches. v10
-  allows zstd (KIP-110).
+- Record formats: v0 and v1 return messages of format 0, v2 and v3 of format 1, later versions record batches.
+  These may have any codec, as in Kafka 4: some clients that read zstd use versions before v10 (KIP-110).
 - Limits: v3 adds one for the whole response (KIP-74).
 - Transactions: v4 adds isolation levels and aborted transactions (KIP-98).
 - Sessions: since v7, a client only sends and receives what has changed since its last request (KIP-227).
@@ -17,6 +17,10 @@ the response is empty.
 The last part of this module serves followers. Since v11, a consumer may read from a follower, up to the high
 watermark that this follower knows. With `replica.selector.class`, the leader refers consumers to an in-sync replica in
 their rack.
+
+Unlike Kafka:
+- only a registered broker may fetch as a follower, on the listener for brokers, because its requests acknowledge
+  records.
 """
 
 from __future__ import annotations
@@ -55,7 +59,6 @@ from millstream.protocol.messages.fetch import (
 )
 
 RECORD_BATCH_MIN_VERSION = 4
-ZSTD_MIN_VERSION = 10
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
 # Requests for more partitions, or for old record formats, are handled in slices.
@@ -173,8 +176,6 @@ class _Finder:
 
     def __call__(self, target: FetchTarget) -> Partition:
         partition = self._find(target)
-        if self._context.api_version < ZSTD_MIN_VERSION and partition.log.config.compression_type == "zstd":
-            raise KafkaError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"zstd needs Fetch v{ZSTD_MIN_VERSION} or newer")
         self.found[partition] = partition.committed_bytes
         return partition
 
@@ -194,11 +195,11 @@ class _Finder:
 def _response(
     session: FetchSession | None, targets: list[FetchTarget], found: list[PartitionData]
 ) -> Steps[FetchResponse]:
-    """Group the partitions by topic, in the order in which they were read.
+    """The partitions in the order in which they were read. Neighbours of the same topic share an entry.
 
     Within a session, only partitions with new records or changed state are returned."""
     response = FetchResponse(session_id=session.session_id if session is not None else NO_SESSION)
-    topics: dict[str | bytes, FetchableTopicResponse] = {}
+    last_topic: str | bytes | None = None
     for target, data in zip(targets, found, strict=True):
         yield
         if session is not None:
@@ -207,11 +208,10 @@ def _response(
             target.sent(data)
             if data.records and (target.topic, data.partition_index) in session.targets:
                 session.sent_records(target)
-        topic = topics.get(target.topic)
-        if topic is None:
-            topic = topics[target.topic] = _topic(target.topic)
-            response.responses.append(topic)
-        topic.partitions.append(data)
+        if target.topic != last_topic:
+            last_topic = target.topic
+            response.responses.append(_topic(last_topic))
+        response.responses[-1].partitions.append(data)
     return response
 
 
@@ -278,8 +278,8 @@ def _refusal(services: Services, context: RequestContext, follower: Follower) ->
     if denied:
         return denied
     broker = services.metadata.image.brokers.get(follower.node_id)
-    if context.session.listener_name != services.config.inter_broker_listener_name:
-        return ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     if broker is None:
         return ErrorCode.BROKER_ID_NOT_REGISTERED
+    if context.session.listener_name != services.config.inter_broker_listener_name:
+        return ErrorCode.CLUSTER_AUTHORIZATION_FAILED
     return ErrorCode.NONE if broker.broker_epoch == follower.broker_epoch else ErrorCode.STALE_BROKER_EPOCH

@@ -7,6 +7,7 @@ tiered yet (KIP-1023).
 
 Only the leader answers. A new leader does not know at first which records its predecessor committed. Until its high
 watermark reaches the start of its epoch, it returns OFFSET_NOT_AVAILABLE, or LEADER_NOT_AVAILABLE before v5 (KIP-207).
+Tools that compare replicas send the replica id -2. Then any replica answers, about all records that it has.
 
 With tiered storage, old records are only in object storage, and timestamps are searched there first. All of these
 searches run at the same time. Without tiered storage, requests for tiered offsets return -1.
@@ -61,6 +62,7 @@ MIN_VERSION_OF = {
     EARLIEST_PENDING_UPLOAD: 11,
 }
 TIMEOUT_MIN_VERSION = 10
+DEBUGGING_REPLICA_ID = -2
 NOT_FOUND = (-1, -1, -1)
 
 # (offset, timestamp, leader epoch)
@@ -71,7 +73,7 @@ Searches = dict[asyncio.Future[Found], ListOffsetsPartitionResponse]
 
 def handle(services: Services, context: RequestContext, request: ListOffsetsRequest) -> Steps[ListOffsetsResponse]:
     response = ListOffsetsResponse()
-    isolation = IsolationLevel(1 if request.isolation_level == 1 else 0)
+    isolation = None if request.replica_id == DEBUGGING_REPLICA_ID else IsolationLevel(request.isolation_level == 1)
     times_named: Counter[tuple[str, int]] = Counter()
     searches: Searches = {}
     for topic in request.topics:
@@ -131,17 +133,18 @@ def _answer(
     version: int,
     topic: str,
     requested: ListOffsetsPartition,
-    isolation: IsolationLevel,
+    isolation: IsolationLevel | None,
     answer: ListOffsetsPartitionResponse,
     searches: Searches,
 ) -> None:
+    """Without `isolation`, a follower answers, too, and records that are not committed count."""
     partition = find_by_name(services, topic, requested.partition_index)
-    error = partition.check_leader(requested.current_leader_epoch)
+    error = (partition.check_replica if isolation is None else partition.check_leader)(requested.current_leader_epoch)
     if error is not ErrorCode.NONE:
         raise KafkaError(error)
     if requested.timestamp < 0 and version < MIN_VERSION_OF.get(requested.timestamp, version + 1):
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, f"v{version} does not support timestamp {requested.timestamp}")
-    if requested.timestamp != EARLIEST and not partition.has_committed_own_epoch:
+    if isolation is not None and requested.timestamp != EARLIEST and not partition.has_committed_own_epoch:
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
     if version == 0:
         answer.old_style_offsets = _old_style(partition, requested)
@@ -155,10 +158,10 @@ def _answer(
     answer.offset, answer.timestamp, answer.leader_epoch = _find(services, partition, requested.timestamp, isolation)
 
 
-def _find(services: Services, partition: Partition, timestamp: int, isolation: IsolationLevel) -> Found:
+def _find(services: Services, partition: Partition, timestamp: int, isolation: IsolationLevel | None) -> Found:
     log, tiering = partition.log, services.tiering
     if timestamp == LATEST:
-        return partition.end_offset(isolation), -1, partition.leader_epoch
+        return _end_offset(partition, isolation), -1, partition.leader_epoch
     if timestamp == EARLIEST_LOCAL or (tiering is None and timestamp == EARLIEST):
         return log.log_start_offset, -1, log.leader_epochs.epoch_of(log.log_start_offset)
     if timestamp in (EARLIEST, LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
@@ -175,9 +178,13 @@ def _find(services: Services, partition: Partition, timestamp: int, isolation: I
     return _search(partition, timestamp, isolation)
 
 
-def _search(partition: Partition, timestamp: int, isolation: IsolationLevel) -> Found:
+def _end_offset(partition: Partition, isolation: IsolationLevel | None) -> int:
+    return partition.log.log_end_offset if isolation is None else partition.end_offset(isolation)
+
+
+def _search(partition: Partition, timestamp: int, isolation: IsolationLevel | None) -> Found:
     """Search the records on this disk."""
-    log, end_offset = partition.log, partition.end_offset(isolation)
+    log, end_offset = partition.log, _end_offset(partition, isolation)
     if timestamp == MAX_TIMESTAMP:
         found = log.offset_of_max_timestamp(max_offset=end_offset)
     else:
@@ -186,7 +193,7 @@ def _search(partition: Partition, timestamp: int, isolation: IsolationLevel) -> 
 
 
 async def _search_copies(
-    copies: RemoteReader, partition: Partition, timestamp: int, isolation: IsolationLevel
+    copies: RemoteReader, partition: Partition, timestamp: int, isolation: IsolationLevel | None
 ) -> Found:
     """Search all records of a partition. The oldest are only in object storage."""
     if timestamp == MAX_TIMESTAMP:

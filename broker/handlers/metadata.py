@@ -5,9 +5,12 @@ topics, v2 the cluster id, v4 can disable auto-creation (KIP-204), v5 adds offli
 (KIP-320), v8 authorized operations (KIP-430), v9 is flexible, v10 adds topic ids, v12 accepts them in requests
 (KIP-516), v11 drops the operations on the cluster (KIP-700), v13 adds an error for the whole request (KIP-1102).
 
-A request for a missing topic waits until the topic has been created, and returns its leaders. Kafka returns
-LEADER_NOT_AVAILABLE, and the client has to retry. Leaders are probed before they are returned, and a crashed broker
-stays in the list for one session timeout (cluster/departures.py).
+Leaders are probed before they are returned, and a crashed broker stays in the list for one session timeout
+(cluster/departures.py).
+
+Unlike Kafka:
+- a request that creates a topic waits for it, and returns its leaders, or the reason why it was not created. This saves
+  the client a retry. Kafka returns UNKNOWN_TOPIC_OR_PARTITION at once.
 """
 
 from __future__ import annotations

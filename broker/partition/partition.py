@@ -142,10 +142,10 @@ class Partition:
     def check_leader(self, current_leader_epoch: int = NO_LEADER_EPOCH) -> ErrorCode:
         """Return why this node must not serve a request to the leader, or NONE (KIP-320).
 
-        `current_leader_epoch` is the leader epoch that the client knows."""
-        if self.leading is None:
-            return ErrorCode.NOT_LEADER_OR_FOLLOWER
-        return self.check_replica(current_leader_epoch)
+        `current_leader_epoch` is the leader epoch that the client knows. A follower compares it, too: the client
+        then learns whether its metadata is older or newer than that of this node."""
+        error = self.check_replica(current_leader_epoch)
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER if self.leading is None and not error else error
 
     def check_replica(self, current_leader_epoch: int = NO_LEADER_EPOCH) -> ErrorCode:
         """Like `check_leader`, for a read that a follower may serve, too (KIP-392)."""

@@ -19,6 +19,11 @@ from support.processes.confluent import deliver, producer
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from millstream.protocol.messages.offset_for_leader_epoch import (
+    OffsetForLeaderEpochRequest,
+    OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+)
 from millstream.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.topics import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
 from millstream.protocol.messages.transaction_states import DescribeProducersRequest, TopicRequest
@@ -119,6 +124,27 @@ def test_every_replica_describes_its_producers(cluster: ClusterProcess) -> None:
     assert described(3).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert described(3, index=1).error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert described(3, topic="no name").error_code == ErrorCode.INVALID_TOPIC_EXCEPTION
+
+
+def test_follower_compares_leader_epochs_and_tells_tools_its_offsets(cluster: ClusterProcess) -> None:
+    create_topic(cluster, "compared", 3)
+    leader, _ = leader_and_isr(cluster, "compared")
+    with wire_to(cluster, leader) as wire:
+        assert answer_of(produce(wire, "compared", b"everywhere")).error_code == ErrorCode.NONE
+
+    with wire_to(cluster, leader % 3 + 1) as wire:
+
+        def listed(replica_id: int, epoch: int) -> tuple[int, int]:
+            partition = ListOffsetsPartition(timestamp=LATEST, current_leader_epoch=epoch)
+            asked = ListOffsetsTopic(name="compared", partitions=[partition])
+            [answer] = wire.call(ListOffsetsRequest(replica_id=replica_id, topics=[asked]), 7).topics[0].partitions
+            return answer.error_code, answer.offset
+
+        assert listed(-1, 9) == (ErrorCode.UNKNOWN_LEADER_EPOCH, -1)
+        assert listed(-2, -1) == (ErrorCode.NONE, 1)
+        asked = OffsetForLeaderTopic(topic="compared", partitions=[OffsetForLeaderPartition(current_leader_epoch=9)])
+        [answer] = wire.call(OffsetForLeaderEpochRequest(topics=[asked]), 4).topics[0].partitions
+        assert answer.error_code == ErrorCode.UNKNOWN_LEADER_EPOCH
 
 
 def test_consumer_gets_the_replica_in_its_rack_as_preferred(cluster: ClusterProcess) -> None:
