@@ -56,6 +56,7 @@ class FetchCall:
         self._session = session
         self._sender = sender
         self._acknowledged = acknowledged
+        self._added = session.added
         self._limits = limits
         self._partitions = partitions
         self._clock = clock
@@ -121,12 +122,12 @@ class FetchCall:
         return self._has_news or self._session.has_ended
 
     def response(self) -> Steps[ShareFetchResponse]:
-        """Partitions without news are left out."""
+        """Partitions without news are left out, unless they are new in the session."""
         lock_ms = self._partitions.config_of(self._session.group_id).share_record_lock_duration_ms
         response = ShareFetchResponse(acquisition_lock_timeout_ms=lock_ms)
         topics: dict[bytes, ShareFetchableTopicResponse] = {}
         record_bytes = 0
-        for topic_partition in {**self._fetched, **self._errors, **self._acknowledged}:
+        for topic_partition in dict.fromkeys([*self._fetched, *self._errors, *self._acknowledged, *self._added]):
             topic_id, _ = topic_partition
             if topic_id not in topics:
                 topics[topic_id] = ShareFetchableTopicResponse(topic_id=topic_id)

@@ -54,6 +54,8 @@ class ShareSession:
     connection: Session
     epoch: int = 1
     has_ended: bool = False
+    # The partitions that the last request has added. Its response names them, even if they have no news.
+    added: Collection[TopicIdPartition] = ()
 
     def in_turn(self) -> list[TopicIdPartition]:
         """The partitions. Each request starts with another one, so that all of them are read equally often."""
@@ -94,7 +96,7 @@ class ShareSessions:
             raise _too_many_partitions()
         if former is not None:
             former.has_ended = True
-        session = self._sessions[key] = ShareSession(group_id, member_id, named, connection)
+        session = self._sessions[key] = ShareSession(group_id, member_id, named, connection, added=tuple(named))
         connection.when_disconnected(key, lambda: self.end(session))
         return session
 
@@ -116,15 +118,19 @@ class ShareSessions:
         if session is None:
             raise KafkaError(ErrorCode.SHARE_SESSION_NOT_FOUND, "the member has no share session on this broker")
         if epoch == FINAL_EPOCH:
+            session.added = ()
             return session
         if epoch != session.epoch:
             message = f"the share session is at epoch {session.epoch}, not {epoch}"
             raise KafkaError(ErrorCode.INVALID_SHARE_SESSION_EPOCH, message)
         session.epoch = 1 if epoch == EPOCH_MAX else epoch + 1
         former_count = len(session.partitions)
-        session.partitions.update(dict.fromkeys(added))
+        new = dict.fromkeys([partition for partition in added if partition not in session.partitions])
+        session.partitions.update(new)
         for partition in forgotten:
             session.partitions.pop(partition, None)
+            new.pop(partition, None)
+        session.added = new
         if len(session.partitions) > max(former_count, PARTITIONS_FREE) and self._partition_count > PARTITIONS_MAX:
             self.end(session)
             raise _too_many_partitions()

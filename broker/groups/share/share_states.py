@@ -123,7 +123,9 @@ class GroupShareStates:
             states = group.states.finish_initializing(initialized)
             if states != group.states:
                 decision.records.append(group.states_record(states))
-                if group.members:
+                # An assignment that is due will include them. That of a large group may have begun without them.
+                is_due = group.epoch > group.assignment_epoch and group.size() <= group.size_at_once
+                if group.members and not is_due:
                     decision.records.append(group.next_epoch_record(group.metadata_hash))
             decision.reply(reply, None)
 

@@ -146,10 +146,20 @@ def test_member_with_a_new_connection_gets_its_records_again(shared: Shared) -> 
     assert first_answer(lambda: returned.take(max_wait_ms=LONG_MS)) == [(0, 14, 2, 0)]
 
 
+def test_partition_without_records_is_only_named_in_the_first_response_of_its_session(shared: Shared) -> None:
+    first_answer(shared.member("m1").take)
+    member = shared.member("m2")
+
+    [topic] = member.share_fetch().responses
+
+    assert [(data.partition_index, data.error_code, data.acquired_records) for data in topic.partitions] == [(0, 0, [])]
+    assert member.share_fetch().responses == []
+
+
 def test_only_acquired_records_are_delivered(shared: Shared) -> None:
     member = shared.member("m1")
     response = member.share_fetch(max_records=3, is_strict=True)
-    while not response.responses:
+    while not values_of(response):
         response = member.share_fetch(max_records=3, is_strict=True)
 
     assert len(values_of(response)) == 3

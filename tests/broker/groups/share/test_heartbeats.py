@@ -240,3 +240,18 @@ def test_share_group_is_never_replaced(world: GroupWorld) -> None:
     assert world.commit(5).error is ErrorCode.GROUP_ID_NOT_FOUND
     world.advance(1_000_000)
     assert share_group(world).is_empty
+
+
+def test_assignment_that_waits_for_its_interval_includes_new_partitions(world: GroupWorld) -> None:
+    """The epochs are those of Kafka."""
+    world.group_configs["g"] = {"share.assignment.interval.ms": "1000"}
+    member = ShareMember(world, "A", "later")
+    member.heartbeat()
+    world.set_topic("later", 2, b"\x07" * 16)
+    member.heartbeat()
+    assert (member.epoch, member.partitions("later")) == (2, [])
+
+    world.advance(1_000)
+    member.heartbeat()
+
+    assert (member.epoch, member.partitions("later")) == (3, [0, 1])
