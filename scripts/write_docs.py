@@ -18,7 +18,7 @@ sys.path.insert(0, str(ROOT))
 from millstream.broker.config import TOPIC_DEFINITIONS, Definition, UpdateMode  # noqa: E402
 from millstream.broker.config.cluster_settings import ClusterSettings, ReplicationSettings  # noqa: E402
 from millstream.broker.config.definition import INT_MAX, LONG_MAX, definitions_of  # noqa: E402
-from millstream.broker.config.group_configs import GROUP_DEFINITIONS  # noqa: E402
+from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS  # noqa: E402
 from millstream.broker.config.group_settings import (  # noqa: E402
     GroupSettings,
     ShareGroupSettings,
@@ -120,7 +120,7 @@ def configuration() -> str:
         "exists. If a group does not set a value, the broker's setting in the last column applies. The broker limits "
         "the values: `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` are the "
         "limits of `consumer.session.timeout.ms`.\n\n"
-        f"{_topic_table(GROUP_DEFINITIONS[name] for name in sorted(GROUP_DEFINITIONS))}"
+        f"{_topic_table(ACCEPTED_GROUP_DEFINITIONS[name] for name in sorted(ACCEPTED_GROUP_DEFINITIONS))}"
     )
     parts.append(_kafka_only())
     return "\n".join(parts)
@@ -289,6 +289,9 @@ A controller's listener serves these to admin clients with `--bootstrap-controll
 
 {chr(10).join(gaps) or none}
 ## Other answers than Kafka
+
+Errors have Kafka's codes, but their own texts, which say what to do. A request of an older version only gets codes that
+this version has. Some defaults differ, too: [Configuration](configuration.md) has the reasons.
 
 {chr(10).join(differences)}
 ## Limits of requests

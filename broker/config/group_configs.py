@@ -14,6 +14,7 @@ from typing import Any
 from millstream.broker.config.alterations import Changes, outcome_of
 from millstream.broker.config.broker_config import BROKER_DEFINITIONS, BrokerConfig
 from millstream.broker.config.definition import (
+    INT_MAX,
     ConfigError,
     Definition,
     boolean,
@@ -144,16 +145,38 @@ class GroupConfig:
     streams_num_standby_replicas: int = overriding("group.streams.num.standby.replicas")
     streams_initial_rebalance_delay_ms: int = overriding("group.streams.initial.rebalance.delay.ms")
     streams_assignment_interval_ms: int = overriding("group.streams.assignment.interval.ms")
+    streams_rack_aware_assignment_tags: tuple[str, ...] = overriding("group.streams.rack.aware.assignment.tags")
+    streams_task_offset_interval_ms: int = overriding("group.streams.task.offset.interval.ms")
+    streams_acceptable_recovery_lag: int = overriding("group.streams.acceptable.recovery.lag")
+    streams_assignor_name: str = string("sticky", "The assignor of a streams group.", choices=("sticky",))
+
+
+_NO_THREADS = "Has no effect: the assignment of a large group is always computed between other requests."
+
+
+@dataclass(frozen=True, kw_only=True)
+class _WithoutEffect:
+    """Settings of Kafka's groups that are stored, so that scripts for Kafka work."""
+
+    consumer_assignor_offload_enable: bool = boolean(True, _NO_THREADS)
+    share_assignor_offload_enable: bool = boolean(True, _NO_THREADS)
+    streams_assignor_offload_enable: bool = boolean(True, _NO_THREADS)
+    streams_num_warmup_replicas: int = integer(
+        2, "Has no effect, because the coordinator assigns no warm-up tasks.", unit="copies", minimum=0
+    )
 
 
 GROUP_DEFINITIONS: Mapping[str, Definition] = definitions_of(GroupConfig)
+ACCEPTED_GROUP_DEFINITIONS: Mapping[str, Definition] = {**GROUP_DEFINITIONS, **definitions_of(_WithoutEffect)}
+# As in Kafka, they are only described for a group that has set them.
+_HIDDEN = {*definitions_of(_WithoutEffect), "streams.task.offset.interval.ms", "streams.acceptable.recovery.lag"}
 
 
 def group_definition(name: str) -> Definition:
     """Raises ConfigError for an unknown name."""
-    if name not in GROUP_DEFINITIONS:
-        raise unknown_name(name, GROUP_DEFINITIONS, "group setting")
-    return GROUP_DEFINITIONS[name]
+    if name not in ACCEPTED_GROUP_DEFINITIONS:
+        raise unknown_name(name, ACCEPTED_GROUP_DEFINITIONS, "group setting")
+    return ACCEPTED_GROUP_DEFINITIONS[name]
 
 
 def check_group_changes(broker: BrokerConfig, existing: Mapping[str, str], changes: Changes) -> Changes:
@@ -171,11 +194,14 @@ def check_group_changes(broker: BrokerConfig, existing: Mapping[str, str], chang
 
 def _check_value(broker: BrokerConfig, definition: Definition, text: str) -> None:
     value = definition.parse(text)
+    if isinstance(value, tuple) and text.strip() and len(value) <= text.count(","):
+        raise ConfigError(f"{definition.name}={text} is not valid: an item is empty", key=definition.name)
     if isinstance(value, int):
         low, high = _limits(broker, definition)
         if not low <= value <= high:
+            allowed = f"{low} to {high}" if high < INT_MAX else f"at least {low}"
             raise ConfigError(
-                f"{definition.name}={text} is not valid: the broker allows {low} to {high}", key=definition.name
+                f"{definition.name}={text} is not valid: the broker allows {allowed}", key=definition.name
             )
 
 
@@ -193,7 +219,9 @@ def _check_session_timeouts(config: GroupConfig) -> None:
 def describe_group(broker: BrokerConfig, overrides: Mapping[str, str]) -> list[DescribedConfig]:
     """All settings of a group. `overrides` are the values that it has set."""
     described = []
-    for name, definition in GROUP_DEFINITIONS.items():
+    for name, definition in ACCEPTED_GROUP_DEFINITIONS.items():
+        if name in _HIDDEN and name not in overrides:
+            continue
         if definition.synonym:
             synonyms = broker_synonyms(broker, definition.synonym)
         else:

@@ -83,6 +83,12 @@ class GroupSettings:
         item_pattern=r"(?i:bidirectional|upgrade|downgrade|disabled)",
         form="one of bidirectional, upgrade, downgrade, disabled",
     )
+    group_consumer_regex_refresh_interval_ms: int = integer(
+        600000,
+        "How often the coordinator finds the topics of a regular expression again, if no topic and no ACL has changed. "
+        "It uses the permissions of the member that sends the next heartbeat.",
+        minimum=10000,
+    )
     group_consumer_min_session_timeout_ms: int = _limit(45000, "shortest", "consumer.session.timeout.ms")
     group_consumer_max_session_timeout_ms: int = _limit(60000, "longest", "consumer.session.timeout.ms")
     group_consumer_min_heartbeat_interval_ms: int = _limit(
@@ -205,6 +211,25 @@ class StreamsGroupSettings:
         minimum=0,
         update=UpdateMode.CLUSTER_WIDE,
     )
+    group_streams_rack_aware_assignment_tags: tuple[str, ...] = listing(
+        (),
+        "The keys of client tags, such as `zone` for `client.tag.zone`. A task and its standbys go to instances that "
+        "differ in these tags, if there are any.",
+    )
+    group_streams_task_offset_interval_ms: int = integer(
+        60000,
+        "How often members of streams groups report the offsets of their tasks. The coordinator only tells them this "
+        "value, because it assigns no warm-up tasks.",
+        minimum=1,
+    )
+    group_streams_acceptable_recovery_lag: int = long(
+        10000,
+        "How far the state of a task may be behind and still count as restored. The coordinator only tells the members "
+        "this value, because it assigns no warm-up tasks.",
+        unit="records",
+        minimum=0,
+    )
+    group_streams_min_task_offset_interval_ms: int = _limit(15000, "shortest", "streams.task.offset.interval.ms")
     group_streams_min_session_timeout_ms: int = _limit(45000, "shortest", "streams.session.timeout.ms")
     group_streams_max_session_timeout_ms: int = _limit(60000, "longest", "streams.session.timeout.ms")
     group_streams_min_heartbeat_interval_ms: int = _limit(

@@ -147,23 +147,13 @@ WITHOUT_EFFECT_PREFIXES: Mapping[str, str] = {
     "remote.log.manager.copy.quota.": "quotas with other windows",
 }
 WITHOUT_EFFECT: Mapping[str, str] = {
-    **dict.fromkeys(
-        [
-            "group.streams.acceptable.recovery.lag",
-            "group.streams.num.warmup.replicas",
-            "group.streams.max.warmup.replicas",
-            "group.streams.task.offset.interval.ms",
-            "group.streams.min.task.offset.interval.ms",
-        ],
-        "warm-up tasks of streams groups",
-    ),
+    "group.streams.num.warmup.replicas": "warm-up tasks of streams groups",
+    "group.streams.max.warmup.replicas": "warm-up tasks of streams groups",
     "group.share.assignor.offload.enable": "assignors in other threads",
     "group.streams.assignors": "other assignors of streams groups",
     "group.streams.assignor.offload.enable": "assignors in other threads",
-    "group.streams.rack.aware.assignment.tags": "assignments of streams groups by rack",
     "group.streams.topology.description.plugin.class": "descriptions of topologies",
     "group.consumer.assignor.offload.enable": "assignors in other threads",
-    "group.consumer.regex.refresh.interval.ms": "another refresh interval of regular expressions",
     "leader.imbalance.per.broker.percentage": "a limit on the imbalance of leaders",
     "initial.broker.registration.timeout.ms": "a limit on the time to find a controller",
     DIRECTORY_RATE: "moving replicas between data directories",

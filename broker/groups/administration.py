@@ -31,6 +31,7 @@ from millstream.protocol.messages.groups import (
 
 if TYPE_CHECKING:
     from millstream.broker.groups.share.heartbeat import ShareGroups
+    from millstream.broker.groups.streams.group import StreamsGroup
     from millstream.protocol.messages.share_groups import DescribedGroup as ShareGroupDescription
     from millstream.protocol.messages.streams_groups import DescribedGroup as StreamsGroupDescription
 
@@ -59,7 +60,7 @@ class GroupAdministration:
         return described
 
     async def describe_consumer_groups(self, group_ids: Sequence[str]) -> list[ConsumerGroupDescription]:
-        """A group that is unknown, or has another protocol, has the error GROUP_ID_NOT_FOUND."""
+        """A group that is unknown, or has another protocol, gets GROUP_ID_NOT_FOUND. An empty id is invalid."""
 
         def describe(group: ConsumerGroup) -> Steps[ConsumerGroupDescription]:
             return describe_consumer_group(group, preferred_assignor(group, self._runtime.broker_config()))
@@ -78,7 +79,10 @@ class GroupAdministration:
         from millstream.broker.groups.streams.describe import describe
         from millstream.protocol.messages.streams_groups import DescribedGroup
 
-        return await self._describe_copies(STREAMS_PROTOCOL, group_ids, describe, DescribedGroup)
+        def with_assignor(group: StreamsGroup) -> Steps[StreamsGroupDescription]:
+            return describe(group, self._runtime.group_configs(group.group_id).streams_assignor_name)
+
+        return await self._describe_copies(STREAMS_PROTOCOL, group_ids, with_assignor, DescribedGroup)
 
     async def _describe_copies(
         self,
@@ -89,6 +93,10 @@ class GroupAdministration:
     ) -> list[D]:
         """Copy a few groups at a time, and describe them in slices. `description` creates the message for an error."""
         described: list[D] = []
+        if "" in group_ids:
+            message = "the group id is empty"
+            described.append(description(group_id="", error_code=ErrorCode.INVALID_GROUP_ID, error_message=message))
+            group_ids = list(filter(None, group_ids))
         async for index, of_partition in self._by_partition(group_ids):
             try:
                 groups = await self._runtime.ask(index, partial(_copy, group_type, of_partition))

@@ -42,6 +42,7 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
             commit_timeout_ms=broker_config().offsets_commit_timeout_ms,
         )
         self.broker_config = broker_config
+        self.group_configs = group_configs
         self.cluster_topics = cluster_topics
         # Assignments of large groups that are being computed, by group id.
         self._computing: dict[str, asyncio.Future[TargetAssignment]] = {}

@@ -6,6 +6,7 @@ v1 adds the type of each member (KIP-1099). DescribeGroups describes the groups 
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handlers.consumer_group_heartbeat import check_enabled
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.request import RequestContext
 from millstream.broker.services import Services
@@ -27,6 +28,7 @@ async def handle(
         DescribedGroup,
         include_authorized_operations=request.include_authorized_operations,
         topics_of=_topics,
+        check_enabled=check_enabled,
     )
     return ConsumerGroupDescribeResponse(groups=groups)
 

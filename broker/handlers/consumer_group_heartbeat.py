@@ -9,6 +9,8 @@ Unlike Kafka:
   policy allows it. Kafka returns GROUP_ID_NOT_FOUND, which ends Java's consumer.
 - regular expressions may contain lookaheads and backreferences. They may have 4096 characters, and a{100} counts as
   100 of them.
+- the first heartbeat with a regular expression already gets partitions, so that the consumer starts sooner. A change of
+  ACLs changes the matching topics within seconds. Kafka needs up to `group.consumer.regex.refresh.interval.ms`.
 """
 
 from __future__ import annotations
@@ -31,17 +33,21 @@ async def handle(
     services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest
 ) -> ConsumerGroupHeartbeatResponse:
     try:
-        _check_enabled(services)
+        check_enabled(services)
         require(services, context, READ_GROUP, request.group_id)
         await services.slices.run(_check_topics(services, context, request))
     except KafkaError as error:
         return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
     return await services.groups.consumer.heartbeat(
-        context, request, lambda topic: is_allowed(services, context, DESCRIBE_TOPIC, topic)
+        context,
+        request,
+        lambda topic: is_allowed(services, context, DESCRIBE_TOPIC, topic),
+        services.metadata.image.acls,
     )
 
 
-def _check_enabled(services: Services) -> None:
+def check_enabled(services: Services) -> None:
+    """Raises UNSUPPORTED_VERSION."""
     if CONSUMER_PROTOCOL not in services.config.group_coordinator_rebalance_protocols:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,

@@ -94,13 +94,17 @@ def _refuse(state: DeleteTopicState) -> TopicResult | None:
 
 
 def _deny(services: Services, context: RequestContext, state: DeleteTopicState) -> TopicResult | None:
-    """A topic that is given by id has no name in the response if the sender may not describe it."""
+    """A topic that is given by id has no name in the response if the sender may not describe it.
+
+    A sender that may describe a topic learns that it is missing, also without the permission to delete it."""
     name = state.name
     if name is None:
         topic = services.metadata.image.topics_by_id.get(state.topic_id)
         if topic is None:
             return None
         name = topic.name
+    elif name not in services.metadata.image.topics_by_name and _may_only_describe(services, context, name):
+        return TopicResult(name, error=KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the topic does not exist"))
     try:
         require(services, context, DELETE_TOPIC, name)
     except KafkaError as error:
@@ -108,6 +112,10 @@ def _deny(services: Services, context: RequestContext, state: DeleteTopicState) 
             return TopicResult(name, state.topic_id, error.with_traceback(None))
         return TopicResult(None, state.topic_id, KafkaError(error.code))
     return None
+
+
+def _may_only_describe(services: Services, context: RequestContext, name: str) -> bool:
+    return not is_allowed(services, context, DELETE_TOPIC, name) and is_allowed(services, context, DESCRIBE_TOPIC, name)
 
 
 def _check_enabled(services: Services) -> None:

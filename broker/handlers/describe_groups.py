@@ -9,12 +9,12 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, collect
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, Resource
 from millstream.broker.services import Services
 from millstream.broker.services.access import authorized_operations, is_allowed, split
-from millstream.protocol.errors import ErrorCode
+from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import groups as messages
 
 NOT_FOUND_MIN_VERSION = 6
@@ -69,11 +69,18 @@ async def describe(
     *,
     include_authorized_operations: bool,
     topics_of: Callable[[G], Steps[set[str]]] = _no_topics,
+    check_enabled: Callable[[Services], object] = lambda services: None,
 ) -> list[G]:
     """Describes groups of any protocol. There is an error for each one that the sender may not describe.
 
     `topics_of` returns the topics that appear in the description of a group. As in Kafka, the whole group is hidden
-    from those who may not describe all of them."""
+    from those who may not describe all of them. `check_enabled` raises KafkaError if the protocol is switched off."""
+    try:
+        check_enabled(services)
+    except KafkaError as error:
+        code, message = error.code, error.message
+        refused = (group_class(group_id=group_id, error_code=code, error_message=message) for group_id in group_ids)
+        return await services.slices.run(collect(refused))
 
     def complete(groups: Sequence[G]) -> Steps[list[G]]:
         completed = []

@@ -6,7 +6,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.request import RequestContext
 from millstream.broker.services import Services
-from millstream.broker.services.share_groups import refusal
+from millstream.broker.services.share_groups import share_groups
 from millstream.protocol.messages.share_groups import (
     DescribedGroup,
     ShareGroupDescribeRequest,
@@ -17,13 +17,6 @@ from millstream.protocol.messages.share_groups import (
 async def handle(
     services: Services, context: RequestContext, request: ShareGroupDescribeRequest
 ) -> ShareGroupDescribeResponse:
-    refused = refusal(services)
-    if refused is not None:
-        groups = [
-            DescribedGroup(group_id=group_id, error_code=refused.code, error_message=refused.message)
-            for group_id in request.group_ids
-        ]
-        return ShareGroupDescribeResponse(groups=groups)
     groups = await describe(
         services,
         context,
@@ -32,6 +25,7 @@ async def handle(
         DescribedGroup,
         include_authorized_operations=request.include_authorized_operations,
         topics_of=_topics,
+        check_enabled=share_groups,
     )
     return ShareGroupDescribeResponse(groups=groups)
 

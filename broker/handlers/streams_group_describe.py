@@ -3,13 +3,15 @@
 v1 adds the name of the assignor, and the description of the topology.
 
 Not implemented:
-- descriptions of topologies: Kafka stores them with a plugin, and has none by default.
+- descriptions of topologies: Kafka stores them with a plugin, and has none by default. So
+  StreamsGroupTopologyDescriptionUpdate is not served, and no client is asked to send it.
 """
 
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handlers.describe_groups import describe
+from millstream.broker.handlers.streams_group_heartbeat import check_enabled
 from millstream.broker.request import RequestContext
 from millstream.broker.services import Services
 from millstream.protocol.messages.streams_groups import (
@@ -17,6 +19,9 @@ from millstream.protocol.messages.streams_groups import (
     StreamsGroupDescribeRequest,
     StreamsGroupDescribeResponse,
 )
+
+# KIP-1331: the status of a group without a description of its topology.
+NOT_STORED = 1
 
 
 async def handle(
@@ -30,7 +35,11 @@ async def handle(
         DescribedGroup,
         include_authorized_operations=request.include_authorized_operations,
         topics_of=_topics,
+        check_enabled=check_enabled,
     )
+    for group in groups if request.include_topology_description else ():
+        if not group.error_code:
+            group.topology_description_status = NOT_STORED
     return StreamsGroupDescribeResponse(groups=groups)
 
 
@@ -38,7 +47,7 @@ def _topics(group: DescribedGroup) -> Steps[set[str]]:
     """The topics that the application reads, and its internal topics."""
     topics: set[str] = set()
     for subtopology in (group.topology and group.topology.subtopologies) or ():
-        topics.update(subtopology.source_topics)
+        topics.update(subtopology.source_topics, subtopology.repartition_sink_topics)
         topics.update(
             topic.name for topic in (*subtopology.repartition_source_topics, *subtopology.state_changelog_topics)
         )

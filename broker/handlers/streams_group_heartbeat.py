@@ -5,7 +5,9 @@ v1 adds settings for warm-up tasks, and a request for the description of the top
 created with the permissions of the sender. The next heartbeat then returns tasks.
 
 Not implemented:
-- warm-up tasks: a task moves at once, and its new owner restores the state. Offsets of tasks are ignored.
+- warm-up tasks: a task moves at once, and its new owner restores the state. Offsets of tasks are ignored,
+  and so is `streams.num.warmup.replicas`.
+- other assignors than `sticky`: they are Java classes.
 - patterns for source topics, and changes of a topology while the group has members: they are refused, as in Kafka.
 
 Unlike Kafka:
@@ -20,6 +22,7 @@ from millstream.broker.controller import NewTopic
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.records import STREAMS_PROTOCOL
 from millstream.broker.groups.streams.heartbeat import StreamsGroups
+from millstream.broker.groups.streams.topology import StatusCode
 from millstream.broker.metadata import STREAMS_VERSION, finalized, name_some
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, READ_GROUP
@@ -41,7 +44,7 @@ async def handle(
     services: Services, context: RequestContext, request: StreamsGroupHeartbeatRequest
 ) -> StreamsGroupHeartbeatResponse:
     try:
-        _check_enabled(services)
+        check_enabled(services)
         require(services, context, READ_GROUP, request.group_id)
         await services.slices.run(_check_topics(services, context, request))
     except KafkaError as error:
@@ -51,13 +54,14 @@ async def handle(
     answer = await groups.heartbeat(context, request)
     if answer.missing:
         problem = await _create_topics(services, context, answer.missing)
-        # The first status says which topics are missing.
-        if problem and answer.response.status:
-            answer.response.status[0].status_detail += f"; {problem}"
+        for status in answer.response.status or ():
+            if problem and status.status_code == StatusCode.MISSING_INTERNAL_TOPICS:
+                status.status_detail += f"; {problem}"
     return answer.response
 
 
-def _check_enabled(services: Services) -> None:
+def check_enabled(services: Services) -> None:
+    """Raises UNSUPPORTED_VERSION."""
     if STREAMS_PROTOCOL not in services.config.group_coordinator_rebalance_protocols:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
@@ -76,7 +80,11 @@ def _check_topics(services: Services, context: RequestContext, request: StreamsG
         return
     for subtopology in request.topology.subtopologies:
         internal: Iterable[TopicInfo] = (*subtopology.repartition_source_topics, *subtopology.state_changelog_topics)
-        for name in (*subtopology.source_topics, *(topic.name for topic in internal)):
+        for name in (
+            *subtopology.source_topics,
+            *subtopology.repartition_sink_topics,
+            *(topic.name for topic in internal),
+        ):
             require(services, context, DESCRIBE_TOPIC, name)
             yield
 

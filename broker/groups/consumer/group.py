@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import replace
-from typing import Any, Self
+from typing import Any, NamedTuple, Self
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
@@ -29,6 +29,15 @@ from millstream.protocol.messages.group_records import (
 )
 
 
+class Resolution(NamedTuple):
+    """The matches of a regular expression, and the topics and ACLs of the cluster when they were found."""
+
+    matching: frozenset[str]
+    topics: Mapping[str, TopicImage]
+    acls: object
+    time_ms: int
+
+
 class ConsumerGroup(ReconcilingGroup[Member, Partition]):
     group_type = CONSUMER_PROTOCOL
     member_class = Member
@@ -42,8 +51,8 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
         # The member that has a partition, or is still giving it up.
         self.holders: dict[Partition, str] = {}
 
-        # Not replicated: the topics for which each regular expression was resolved, with the time.
-        self.resolved: dict[str, tuple[Mapping[str, TopicImage], int]] = {}
+        # Not replicated: what each regular expression was last resolved with.
+        self.resolved: dict[str, Resolution] = {}
         # Not replicated: members of the classic protocol that were asked to join again, and have not done so yet.
         self.asked_to_join: set[str] = set()
 
@@ -165,7 +174,11 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
 
 
 def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGroup]:
+    """A member has its partitions until it has given them up. So a tool can show who holds up a rebalance."""
     names = group.topic_names()
+    # A member may still have partitions of topics to which nobody subscribes any more.
+    if others := {topic_id for topic_id, _ in group.holders} - names.keys():
+        names |= {topic.topic_id: name for name, topic in group.cluster_topics().items() if topic.topic_id in others}
     description = messages.DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,
@@ -184,7 +197,7 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
             client_host=subscription.client_host,
             subscribed_topic_names=sorted(subscription.topics),
             subscribed_topic_regex=subscription.expression,
-            assignment=_describe_partitions(member.assigned, names),
+            assignment=_describe_partitions([*member.assigned, *member.revoking], names),
             target_assignment=_describe_partitions(target, names),
             member_type=messages.CLASSIC_MEMBER if member.is_classic else messages.CONSUMER_MEMBER,
         )
@@ -194,7 +207,7 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
 
 
 def _describe_partitions(partitions: Iterable[Partition], names: Mapping[bytes, str]) -> messages.DescribedAssignment:
-    """Omits topics that were deleted, or that no member subscribes to any more."""
+    """Omits topics that have no name in `names`, such as deleted ones."""
     return messages.DescribedAssignment(
         topic_partitions=[
             messages.DescribedTopicPartitions(topic_id=topic_id, topic_name=names[topic_id], partitions=indexes)

@@ -23,9 +23,9 @@ from millstream.broker.groups.common.group import SESSION, Draft, update_epoch
 from millstream.broker.groups.common.member import JOIN_EPOCH, sender_problem
 from millstream.broker.groups.common.reconciliation import check_heartbeat_epoch, reconcile_member, replace_static
 from millstream.broker.groups.common.records import Partition, by_topic
-from millstream.broker.groups.consumer.assignment import assign
+from millstream.broker.groups.consumer.assignment import assign, preferred_assignor
 from millstream.broker.groups.consumer.conversion import check_upgrade, downgrade_if_possible, upgrade
-from millstream.broker.groups.consumer.group import ConsumerGroup
+from millstream.broker.groups.consumer.group import ConsumerGroup, Resolution
 from millstream.broker.groups.consumer.member import ClassicSettings, Member, Subscription
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
@@ -44,10 +44,8 @@ logger = logging.getLogger(__name__)
 
 # KIP-1082: since this version, members choose their own ids.
 MEMBER_ID_MIN_VERSION = 1
-# How long the matches of a regular expression are used after topics were created or deleted.
+# How long the matches of a regular expression are used after topics were created or deleted, or ACLs changed.
 RESOLVE_AGAIN_MS = 1_000
-# How long they are used otherwise. The permissions of the member may have changed.
-RESOLVE_ANYWAY_MS = 600_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +53,7 @@ class Heartbeat:
     """A request, who sent it, and what was found out for it between two attempts to decide about it.
 
     `matches` is a regular expression with the topics that match it, and `computed` the assignment of a large group.
-    `classic` is None for members of the consumer protocol."""
+    `classic` is None for members of the consumer protocol. `acls` is another object whenever the ACLs have changed."""
 
     request: ConsumerGroupHeartbeatRequest
     client_id: str
@@ -63,6 +61,7 @@ class Heartbeat:
     matches: tuple[str, frozenset[str]] | None = None
     computed: TargetAssignment | None = None
     classic: ClassicSettings | None = None
+    acls: object = None
 
     @property
     def owned(self) -> frozenset[Partition] | None:
@@ -121,9 +120,15 @@ class ConsumerGroups:
         self._fresh_id = fresh_id
 
     async def heartbeat(
-        self, context: RequestContext, request: ConsumerGroupHeartbeatRequest, may_describe: Callable[[str], bool]
+        self,
+        context: RequestContext,
+        request: ConsumerGroupHeartbeatRequest,
+        may_describe: Callable[[str], bool],
+        acls: object,
     ) -> ConsumerGroupHeartbeatResponse:
-        """`may_describe` says which topics the sender may see. Others do not match its regular expression."""
+        """`may_describe` says which topics the sender may see. Others do not match its regular expression.
+
+        `acls` are those that it decides with."""
         runtime, session = self._runtime, context.session
 
         async def obtain(heartbeat: Heartbeat, needed: Unresolved | Unassigned) -> Heartbeat:
@@ -139,7 +144,7 @@ class ConsumerGroups:
             request.member_id = request.member_id or self._fresh_id()
             response: ConsumerGroupHeartbeatResponse = await runtime.ask_with(
                 runtime.partition_of(request.group_id),
-                Heartbeat(request, session.client_id, f"/{session.client_host}"),
+                Heartbeat(request, session.client_id, f"/{session.client_host}", acls=acls),
                 _decide,
                 obtain,
             )
@@ -284,7 +289,11 @@ def advance(
     # The member may have changed its expression meanwhile, with a heartbeat on another connection.
     if heartbeat.matches is not None and heartbeat.matches[0] == expression:
         matching = heartbeat.matches[1]
-    if expression is not None and matching is None and _is_outdated(group, expression, decision.now_ms):
+    if (
+        expression is not None
+        and matching is None
+        and _is_outdated(group, expression, heartbeat.acls, broker_config, decision.now_ms)
+    ):
         return Unresolved(expression)
     draft = Draft(group, decision)
     if former is not None and former.member_id != member_id:
@@ -295,10 +304,12 @@ def advance(
     if expression is not None and matching is not None:
         if group.expressions.get(expression) != matching:
             draft.write(group.expression_record(expression, matching, decision.now_ms))
-        else:  # a new result may not get stored, so the next heartbeat resolves the expression again
-            group.resolved[expression] = (group.cluster_topics(), decision.now_ms)
+        group.resolved[expression] = Resolution(matching, group.cluster_topics(), heartbeat.acls, decision.now_ms)
     has_new_topics = group.topics_of(member.subscription) != draft.group.topics_of(subscription)
-    update_epoch(draft, group_config, is_changed=has_new_topics)
+    has_new_assignor = subscription.assignor != member.subscription.assignor and (
+        preferred_assignor(group, broker_config) != preferred_assignor(draft.group, broker_config)
+    )
+    update_epoch(draft, group_config, is_changed=has_new_topics or has_new_assignor)
     decision.schedule((SESSION, group_id, member_id), group.session_timeout_ms(subscribed, group_config))
     unassigned = assign(draft, member_id, heartbeat.computed, broker_config, group_config, decision.now_ms)
     if unassigned is not None:
@@ -310,16 +321,19 @@ def advance(
 # --- regular expressions -------------------------------------------------------------------------------------------
 
 
-def _is_outdated(group: ConsumerGroup, expression: str, now_ms: int) -> bool:
+def _is_outdated(group: ConsumerGroup, expression: str, acls: object, broker_config: BrokerConfig, now_ms: int) -> bool:
     if expression not in group.expressions or expression not in group.resolved:
         return True
-    topics, resolved_ms = group.resolved[expression]
-    newest = group.cluster_topics()
-    has_same_names = topics is newest or topics.keys() == newest.keys()
-    if has_same_names:  # the next comparison then takes no time
-        group.resolved[expression] = (newest, resolved_ms)
+    last, stored, topics = group.resolved[expression], group.expressions[expression], group.cluster_topics()
+    if last.matching is not stored and last.matching != stored:
+        return True  # the result could not be written
+    has_same_names = last.topics is topics or last.topics.keys() == topics.keys()
+    if has_same_names:  # the next comparisons then take no time
+        group.resolved[expression] = last._replace(matching=stored, topics=topics)
+    is_unchanged = has_same_names and last.acls is acls
+    valid_ms = broker_config.group_consumer_regex_refresh_interval_ms if is_unchanged else RESOLVE_AGAIN_MS
     # The clock may have been set back.
-    return not 0 <= now_ms - resolved_ms < (RESOLVE_ANYWAY_MS if has_same_names else RESOLVE_AGAIN_MS)
+    return not 0 <= now_ms - last.time_ms < valid_ms
 
 
 def _resolve(expression: str, topics: Iterable[str], may_describe: Callable[[str], bool]) -> Steps[frozenset[str]]:

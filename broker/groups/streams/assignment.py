@@ -3,7 +3,9 @@
 Active tasks are divided evenly between the members. A task goes to the member that has it, or else to one with a
 standby of it, or else to the process with the fewest tasks for each of its members.
 
-Standbys are for tasks with state. A process never has two copies of a task.
+Standbys are for tasks with state. A process never has two copies of a task. With
+`streams.rack.aware.assignment.tags`, a standby goes to a process that differs from those with other copies in as many
+of these tags as possible. This counts more than the load.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from heapq import heappop, heappush, heapreplace
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.assignment import TargetAssignment, new_assignment
-from millstream.broker.groups.streams.group import StreamsGroup
+from millstream.broker.groups.streams.group import Place, StreamsGroup
 from millstream.broker.groups.streams.member import ACTIVE, ROLES, STANDBY, WARMUP, AssignedTask, Task
 
 logger = logging.getLogger(__name__)
@@ -32,6 +34,7 @@ def compute_assignment(group: StreamsGroup) -> Steps[TargetAssignment]:
         layout.task_counts,
         stateful={each.subtopology_id for each in group.topology.subtopologies if each.state_changelog_topics},
         standby_replicas=group.standby_replicas,
+        places={member.process_id: group.place_of(member) for member in group.members.values()},
     )
     logger.info(
         "group %s: %d tasks are divided between %d members (epoch %d)",
@@ -57,12 +60,17 @@ class _Worker:
 class _Process:
     """The members of a process share its disk. `tasks` are those that any of them gets."""
 
+    place: Place
     workers: list[_Worker] = field(default_factory=list)
     tasks: set[Task] = field(default_factory=set)
 
     @property
     def load(self) -> float:
         return len(self.tasks) / len(self.workers)
+
+    @property
+    def least_busy(self) -> _Worker:
+        return min(self.workers, key=lambda worker: len(worker.tasks))
 
 
 def assign_tasks(
@@ -71,11 +79,12 @@ def assign_tasks(
     *,
     stateful: Set[str],
     standby_replicas: int,
+    places: Mapping[str, Place] | None = None,
 ) -> Steps[dict[str, frozenset[AssignedTask]]]:
     """`members` has the process id and the present tasks of each member, `task_counts` the number of tasks of each
     subtopology. The subtopologies `stateful` get `standby_replicas` standbys of each task, if there are enough
-    processes."""
-    balance = _Balance(members)
+    processes. `places` says where each process runs."""
+    balance = _Balance(members, places or {})
     if members:
         tasks = [(subtopology_id, index) for subtopology_id, count in task_counts.items() for index in range(count)]
         yield from balance.assign_active(tasks)
@@ -84,7 +93,7 @@ def assign_tasks(
 
 
 class _Balance:
-    def __init__(self, members: Mapping[str, tuple[str, Set[AssignedTask]]]) -> None:
+    def __init__(self, members: Mapping[str, tuple[str, Set[AssignedTask]]], places: Mapping[str, Place]) -> None:
         self.workers: list[_Worker] = []
         self._process_of: dict[str, _Process] = {}
         # The members that have each task now.
@@ -92,7 +101,9 @@ class _Balance:
         processes: dict[str, _Process] = {}
         for member_id, (process_id, former) in sorted(members.items()):
             worker = _Worker(member_id, former)
-            process = self._process_of[member_id] = processes.setdefault(process_id, _Process())
+            process = self._process_of[member_id] = processes.setdefault(
+                process_id, _Process(places.get(process_id, ()))
+            )
             process.workers.append(worker)
             self.workers.append(worker)
             for each in former:
@@ -100,11 +111,19 @@ class _Balance:
         self._processes = list(processes.values())
         # A heap of loads and positions. Loads only grow, and an entry is corrected when it comes first.
         self._by_load = [(0.0, position) for position in range(len(self._processes))]
+        # Such a heap for the processes of each place.
+        self._by_place: dict[Place, list[tuple[float, int]]] = {}
+        for position, process in enumerate(self._processes):
+            self._by_place.setdefault(process.place, []).append((0.0, position))
+        # Where the copies of each task are.
+        self._places_of: dict[Task, list[Place]] = {}
 
     def _give(self, worker: _Worker, role: str, task: Task) -> None:
         worker.tasks.append((role, task))
         worker.active_count += role == ACTIVE
-        self._process_of[worker.member_id].tasks.add(task)
+        process = self._process_of[worker.member_id]
+        process.tasks.add(task)
+        self._places_of.setdefault(task, []).append(process.place)
 
     # --- active tasks ------------------------------------------------------------------------------------------------
 
@@ -126,29 +145,26 @@ class _Balance:
                 yield
             left = still_left
         for task in sorted(left):
-            self._give_to_least_loaded(ACTIVE, task)
+            process = self._least_loaded(self._by_load, task)
+            assert process is not None, "no process has the task yet"
+            self._give(process.least_busy, ACTIVE, task)
             yield
 
-    def _give_to_least_loaded(self, role: str, task: Task) -> None:
-        process = self._least_loaded(task)
-        if process is not None:
-            self._give(min(process.workers, key=lambda worker: len(worker.tasks)), role, task)
-
-    def _least_loaded(self, task: Task) -> _Process | None:
+    def _least_loaded(self, heap: list[tuple[float, int]], task: Task) -> _Process | None:
         """The process with the lowest load that does not have the task, if any."""
         found = None
         skipped = []
-        while self._by_load and found is None:
-            load, position = self._by_load[0]
+        while heap and found is None:
+            load, position = heap[0]
             process = self._processes[position]
             if load != process.load:
-                heapreplace(self._by_load, (process.load, position))
+                heapreplace(heap, (process.load, position))
             elif task in process.tasks:
-                skipped.append(heappop(self._by_load))
+                skipped.append(heappop(heap))
             else:
                 found = process
         for entry in skipped:
-            heappush(self._by_load, entry)
+            heappush(heap, entry)
         return found
 
     # --- standbys ----------------------------------------------------------------------------------------------------
@@ -156,25 +172,32 @@ class _Balance:
     def assign_standbys(self, tasks: Sequence[Task], replicas: int) -> Steps[None]:
         for task in reversed(tasks):
             for _ in range(replicas):
-                least = self._least_loaded(task)
-                if least is None:
-                    break
-                holder = next(
-                    (worker for worker in self._holders_of(task) if self._may_keep(worker, task, least)), None
-                )
-                if holder is None:
-                    self._give_to_least_loaded(STANDBY, task)
-                else:
-                    self._give(holder, STANDBY, task)
+                self._add_standby(task)
             yield
+
+    def _add_standby(self, task: Task) -> None:
+        """Does nothing if all processes have the task."""
+        found = [self._least_loaded(heap, task) for heap in self._by_place.values()]
+        best = min(filter(None, found), key=lambda process: self._cost(process, task), default=None)
+        if best is not None:
+            holder = next((worker for worker in self._holders_of(task) if self._may_keep(worker, task, best)), None)
+            self._give(holder or best.least_busy, STANDBY, task)
+
+    def _cost(self, process: _Process, task: Task) -> tuple[int, float]:
+        """The number of tags in which the process may be the same as one that has the task, and then its load."""
+        others = self._places_of[task]
+        same = [
+            value is None or any(place[index] == value for place in others) for index, value in enumerate(process.place)
+        ]
+        return sum(same), process.load
 
     def _holders_of(self, task: Task) -> Iterator[_Worker]:
         for role in ROLES:
             yield from self._holders.get((role, task), ())
 
-    def _may_keep(self, worker: _Worker, task: Task, least: _Process) -> bool:
+    def _may_keep(self, worker: _Worker, task: Task, best: _Process) -> bool:
         process = self._process_of[worker.member_id]
-        return task not in process.tasks and process.load <= least.load
+        return task not in process.tasks and self._cost(process, task) <= self._cost(best, task)
 
 
 class _Quota:

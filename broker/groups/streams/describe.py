@@ -19,17 +19,15 @@ from millstream.broker.groups.streams.topology import input_topics
 from millstream.protocol.messages import streams_groups as messages
 from millstream.protocol.messages.streams_groups import EndpointToPartitions, TopicInfo, TopicPartition
 
-ASSIGNOR = "sticky"
 
-
-def describe(group: StreamsGroup) -> Steps[messages.DescribedGroup]:
+def describe(group: StreamsGroup, assignor: str) -> Steps[messages.DescribedGroup]:
     description = messages.DescribedGroup(
         group_id=group.group_id,
         group_state=group.state.value,
         group_epoch=group.epoch,
         assignment_epoch=group.assignment_epoch,
         topology=_topology(group),
-        assignor_name=ASSIGNOR,
+        assignor_name=assignor,
     )
     for member in group.members.values():
         description.members.append(_member(member, group.targets.get(member.member_id, ())))

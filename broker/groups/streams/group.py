@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Set
 from dataclasses import replace
-from typing import Any, Self
+from typing import Any, Self, TypeAlias
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.coordination import TimerKey
@@ -35,6 +35,10 @@ from millstream.protocol.messages.streams_group_records import (
 
 NO_TOPOLOGY_EPOCH = -1
 _STANDBY_REPLICAS = "num.standby.replicas"
+_STANDBY_TAGS = "rack.aware.assignment.tags"
+
+# The values of the client tags by which standbys are placed. None stands for a tag that a member lacks.
+Place: TypeAlias = tuple[str | None, ...]
 
 
 class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
@@ -51,6 +55,7 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         # The topology epoch for which all topics were ready at the last group epoch, or -1.
         self.validated_topology_epoch = NO_TOPOLOGY_EPOCH
         self.standby_replicas = 0
+        self.standby_tags: tuple[str, ...] = ()
         # The members that have a task in any role, or are still giving it up.
         self.holders: dict[Task, frozenset[str]] = {}
         # Grows when a member that serves queries has other tasks. Members then need the new list of endpoints.
@@ -99,6 +104,10 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
     def session_timeout_ms(self, member: Member, group_config: GroupConfig) -> int:
         return group_config.streams_session_timeout_ms
 
+    def place_of(self, member: Member) -> Place:
+        tags = {tag.key: tag.value for tag in member.metadata.client_tags}
+        return tuple([tags.get(key) for key in self.standby_tags])
+
     def is_free(self, each: AssignedTask, member: Member) -> bool:
         """Whether `member` may get the task: it has no other active member, and no other copy in this process."""
         _, task = each
@@ -135,12 +144,15 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
 
     def next_epoch(self, metadata_hash: int, group_config: GroupConfig) -> Iterator[PartRecord]:
         epoch, standby_replicas = self.epoch + 1, group_config.streams_num_standby_replicas
+        configs = [LastAssignmentConfig(key=_STANDBY_REPLICAS, value=str(standby_replicas))]
+        if tags := group_config.streams_rack_aware_assignment_tags:
+            configs.append(LastAssignmentConfig(key=_STANDBY_TAGS, value=",".join(tags)))
         is_ready = self.layout().problem is None
         value = StreamsGroupMetadataValue(
             epoch=epoch,
             metadata_hash=metadata_hash,
             validated_topology_epoch=self.topology.epoch if is_ready else NO_TOPOLOGY_EPOCH,
-            last_assignment_configs=[LastAssignmentConfig(key=_STANDBY_REPLICAS, value=str(standby_replicas))],
+            last_assignment_configs=configs,
         )
         yield self.record(Part.GROUP, value)
         if self.is_empty:
@@ -156,6 +168,7 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         self.validated_topology_epoch = value.validated_topology_epoch
         configs = {each.key: each.value for each in value.last_assignment_configs or ()}
         self.standby_replicas = int(configs.get(_STANDBY_REPLICAS, 0))
+        self.standby_tags = tuple(configs[_STANDBY_TAGS].split(",")) if _STANDBY_TAGS in configs else ()
 
     def _replay_other(self, name: str, value: Any) -> None:
         if value is not None:

@@ -51,10 +51,8 @@ from millstream.protocol.messages.streams_groups import (
     TopicInfo,
 )
 
-# Kafka's defaults for warm-up tasks, which this coordinator does not assign: how often members report the offsets of
-# their tasks, and how many records a task may be behind. The coordinator ignores these offsets.
-TASK_OFFSET_INTERVAL_MS = 60_000
-ACCEPTABLE_RECOVERY_LAG = 10_000
+# KAFKA-20744: older clients do not know the status MISSING_CLIENT_TAGS.
+MISSING_TAGS_MIN_VERSION = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +62,7 @@ class Heartbeat:
     request: StreamsGroupHeartbeatRequest
     client_id: str
     client_host: str
+    api_version: int
     computed: TargetAssignment | None = None
 
     @property
@@ -116,7 +115,7 @@ class StreamsGroups:
         session = context.session
 
         def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-            heartbeat = Heartbeat(request, session.client_id, f"/{session.client_host}", computed)
+            heartbeat = Heartbeat(request, session.client_id, f"/{session.client_host}", context.api_version, computed)
             _decide(shard, heartbeat, decision, reply)
 
         try:
@@ -169,6 +168,8 @@ def _decide(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, re
     size_max = shard.broker_config().group_streams_max_size
     if isinstance(group, StreamsGroup) and request.member_epoch < JOIN_EPOCH:
         member = group.check_member(request.member_id, request.instance_id)
+        if request.shutdown_application:
+            group.shutdown_requested_by = member.member_id
         group.leave(member, request.member_epoch, group_config, decision)
         response = StreamsGroupHeartbeatResponse(member_id=request.member_id, member_epoch=request.member_epoch)
         decision.reply(reply, Answer(response))
@@ -217,7 +218,10 @@ def _heartbeat(
         draft.write(group.member_record(replace(member, metadata=metadata)))
     if topology is not None and topology != group.topology:
         draft.write(group.record(Part.TOPOLOGY, topology))
-    has_other_standbys = group_config.streams_num_standby_replicas != group.standby_replicas
+    has_other_standbys = (
+        group_config.streams_num_standby_replicas != group.standby_replicas
+        or group_config.streams_rack_aware_assignment_tags != group.standby_tags
+    )
     update_epoch(draft, group_config, is_changed=has_changed or has_other_standbys)
     decision.schedule((SESSION, group_id, member_id), group_config.streams_session_timeout_ms)
     if former is None and group.is_empty:
@@ -266,8 +270,7 @@ def _assign(
     """Like `assign_target`. Also returns why tasks are assigned later, if they are."""
     use_computed(draft, heartbeat.computed, now_ms)
     group = draft.group
-    # Without ready topics, no member gets tasks, which needs no delay.
-    if group.epoch > group.assignment_epoch and group.layout().problem is None:
+    if group.epoch > group.assignment_epoch:
         if group.assigned_ms == 0 and not group.has_waited and group_config.streams_initial_rebalance_delay_ms > 0:
             return _delay("more members may join (streams.initial.rebalance.delay.ms)")
         # The last assignment may be of a coordinator whose clock is ahead.
@@ -294,13 +297,14 @@ def _answer(
     group_config: GroupConfig,
 ) -> Answer:
     member, layout = group.members[heartbeat.request.member_id], group.layout()
+    problems = (delayed, layout.problem, _shutdown(live), _missing_tags(group, member, heartbeat.api_version))
     response = StreamsGroupHeartbeatResponse(
         member_id=member.member_id,
         member_epoch=member.epoch,
         heartbeat_interval_ms=group_config.streams_heartbeat_interval_ms,
-        task_offset_interval_ms=TASK_OFFSET_INTERVAL_MS,
-        acceptable_recovery_lag=ACCEPTABLE_RECOVERY_LAG,
-        status=[_status(problem) for problem in (layout.problem, delayed, _shutdown(live)) if problem is not None],
+        task_offset_interval_ms=group_config.streams_task_offset_interval_ms,
+        acceptable_recovery_lag=group_config.streams_acceptable_recovery_lag,
+        status=[_status(problem) for problem in problems if problem is not None],
         endpoint_information_epoch=group.endpoints_epoch,
     )
     if _shows_tasks(member, former, heartbeat):
@@ -327,6 +331,14 @@ def _shutdown(group: StreamsGroup) -> Problem | None:
     if group.shutdown_requested_by is None:
         return None
     return Problem(StatusCode.SHUTDOWN_APPLICATION, f"member {group.shutdown_requested_by} asked all members to stop")
+
+
+def _missing_tags(group: StreamsGroup, member: Member, api_version: int) -> Problem | None:
+    missing = [key for key, value in zip(group.standby_tags, group.place_of(member), strict=True) if value is None]
+    if not missing or api_version < MISSING_TAGS_MIN_VERSION:
+        return None
+    settings = ", ".join([f"client.tag.{key}" for key in missing])
+    return Problem(StatusCode.MISSING_CLIENT_TAGS, f"set {settings}: the group places its standbys by these tags")
 
 
 def _status(problem: Problem) -> Status:

@@ -34,6 +34,7 @@ GROUP_DIFFERENCES = {
     "share.assignment.interval.ms": OTHER_DEFAULT,
     "share.heartbeat.interval.ms": OTHER_DEFAULT,
     "streams.assignment.interval.ms": OTHER_DEFAULT,
+    "streams.assignor.name": "with only one assignor, no broker setting provides the default",
     "streams.heartbeat.interval.ms": OTHER_DEFAULT,
 }
 BROKER_DIFFERENCES = {
@@ -109,6 +110,7 @@ def test_static_settings_are_described_like_kafka(started: BrokerConfig) -> None
         assert ours[resource].keys() == kafkas[resource].keys()
         assert not differing(ours[resource], kafkas[resource])
     for resource in ("plain group", "typed group"):
+        assert ours[resource].keys() >= kafkas[resource].keys()
         assert differing(ours[resource], kafkas[resource]) == set(GROUP_DIFFERENCES)
     assert differing(ours["broker"], kafkas["broker"]) == set(BROKER_DIFFERENCES)
     assert ours["all brokers"] == kafkas["all brokers"]

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import pytest
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.config.group_configs import GroupConfigs, check_group_changes, group_config
+from millstream.broker.config.group_configs import GroupConfigs, check_group_changes, describe_group, group_config
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 SESSION, HEARTBEAT = "consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"
@@ -55,6 +55,11 @@ def test_groups_follow_changes_of_the_broker_and_of_their_own() -> None:
         ({SESSION: "60001"}, "45000 to 60000"),
         ({HEARTBEAT: "999"}, "1000 to 15000"),
         ({SESSION: "0"}, "at least 1"),
+        ({"streams.task.offset.interval.ms": "14999"}, "allows at least 15000"),
+        ({"streams.assignor.name": "range"}, "one of sticky"),
+        ({"streams.rack.aware.assignment.tags": "zone,,rack"}, "an item is empty"),
+        ({"streams.rack.aware.assignment.tags": "zone,zone"}, "twice"),
+        ({"streams.num.warmup.replicas": "-1"}, "at least 0"),
         ({"consumer.sesion.timeout.ms": "50000"}, f"did you mean {SESSION}"),
     ],
 )
@@ -71,3 +76,24 @@ def test_session_timeout_is_refused_when_it_is_not_longer_than_the_heartbeat_int
         check_group_changes(settings, {HEARTBEAT: "5000"}, {SESSION: "5000"})
 
     assert check_group_changes(settings, {HEARTBEAT: "5000"}, {HEARTBEAT: None, SESSION: "5000"})
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_always_described"),
+    [
+        ("streams.assignor.name", "sticky", True),
+        ("streams.rack.aware.assignment.tags", "zone,rack", True),
+        ("streams.rack.aware.assignment.tags", "", True),
+        ("streams.task.offset.interval.ms", "30000", False),
+        ("streams.acceptable.recovery.lag", "1000", False),
+        ("streams.num.warmup.replicas", "1", False),
+        ("streams.assignor.offload.enable", "false", False),
+        ("share.assignor.offload.enable", "false", False),
+        ("consumer.assignor.offload.enable", "false", False),
+    ],
+)
+def test_setting_of_kafka_is_accepted_and_read_back(name, value, is_always_described) -> None:
+    assert check_group_changes(broker(), {}, {name: value}) == {name: value}
+
+    assert {each.name: each.value for each in describe_group(broker(), {name: value})}[name] == value
+    assert (name in [each.name for each in describe_group(broker(), {})]) is is_always_described

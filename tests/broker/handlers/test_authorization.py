@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from support.faults.expensive_requests import Shape, expensive_request
+from support.groups.streams import send_when_loaded, subtopology, topology
 from support.log.batches import batch
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
@@ -32,9 +33,12 @@ from millstream.protocol.messages.acls import (
     DescribeAclsRequest,
 )
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
+from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
 from millstream.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ReplicaState
+from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from millstream.protocol.messages.streams_groups import StreamsGroupDescribeRequest, StreamsGroupHeartbeatRequest
 from millstream.protocol.messages.topics import (
     CreatableTopic,
     CreateTopicsRequest,
@@ -405,6 +409,82 @@ def test_denied_deletion_by_id_does_not_reveal_the_name(secured: Secured, client
     request = DeleteTopicsRequest(topics=[DeleteTopicState(topic_id=secured.topic_id)])
     (result,) = client.call(request, version=6).responses
     assert (result.error_code, result.name) == (TOPIC, None)
+
+
+def test_client_that_may_only_describe_a_topic_learns_that_there_is_nothing_to_delete(
+    secured: Secured, client: RawClient, topic: str
+) -> None:
+    secured.create(f"{topic}.exists")
+    secured.grant(Resource.TOPIC, topic, Operation.DESCRIBE, pattern=PatternType.PREFIXED)
+
+    results = client.call(DeleteTopicsRequest(topic_names=[topic, f"{topic}.exists", MISSING]), version=5).responses
+
+    codes = {result.name: result.error_code for result in results}
+    assert codes == {topic: ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"{topic}.exists": TOPIC, MISSING: TOPIC}
+
+
+def with_coordinator(secured: Secured, group: str) -> None:
+    secured.grant(Resource.GROUP, group, Operation.READ)
+    while secured.admin.call(FindCoordinatorRequest(key=group), version=3).error_code:
+        pass
+
+
+def streams_join(group: str, *subtopologies: Any) -> StreamsGroupHeartbeatRequest:
+    no_tasks = {"active_tasks": [], "standby_tasks": [], "warmup_tasks": []}
+    return StreamsGroupHeartbeatRequest(
+        group_id=group, member_id="m", rebalance_timeout_ms=60_000, topology=topology(*subtopologies), **no_tasks
+    )
+
+
+@pytest.mark.parametrize("role", [{"writes": [HIDDEN]}, {"repartition": {HIDDEN: 0}}, {"changelogs": [HIDDEN]}])
+def test_every_topic_of_a_topology_needs_the_permission(secured: Secured, client: RawClient, topic: str, role) -> None:
+    with_coordinator(secured, topic)
+    secured.grant(Resource.TOPIC, topic, Operation.READ)
+
+    assert send_when_loaded(client, streams_join(topic, subtopology("0", topic, **role))).error_code == TOPIC
+
+
+def test_streams_group_is_hidden_from_a_client_that_may_not_describe_its_sink(
+    secured: Secured, client: RawClient, topic: str
+) -> None:
+    with_coordinator(secured, topic)
+    secured.grant(Resource.TOPIC, topic, Operation.READ)
+    assert not send_when_loaded(secured.admin, streams_join(topic, subtopology("0", topic, writes=[HIDDEN]))).error_code
+    request = StreamsGroupDescribeRequest(group_ids=[topic], include_topology_description=True)
+
+    [hidden], [visible] = client.call(request, version=1).groups, secured.admin.call(request, version=1).groups
+
+    assert (hidden.error_code, hidden.topology) == (TOPIC, None)
+    assert (visible.error_code, visible.topology_description_status) == (ErrorCode.NONE, 1), "NOT_STORED"
+
+
+def test_member_learns_that_it_may_not_create_its_changelog(secured: Secured, client: RawClient, topic: str) -> None:
+    with_coordinator(secured, topic)
+    secured.create(topic)
+    secured.grant(Resource.TOPIC, topic, Operation.READ, pattern=PatternType.PREFIXED)
+
+    response = send_when_loaded(client, streams_join(topic, subtopology("0", topic, changelogs=[f"{topic}-log"])))
+
+    assert [(each.status_code, "CREATE" in each.status_detail) for each in response.status] == [(5, False), (3, True)]
+
+
+def test_regular_expression_matches_a_topic_soon_after_the_permission_is_granted(
+    secured: Secured, client: RawClient, topic: str
+) -> None:
+    with_coordinator(secured, topic)
+    topic_id = secured.create(topic)
+    request = ConsumerGroupHeartbeatRequest(
+        group_id=topic, member_id="m", rebalance_timeout_ms=60_000, subscribed_topic_regex=topic, topic_partitions=[]
+    )
+    joined = send_when_loaded(client, request)
+    assert joined.assignment.topic_partitions == []
+
+    secured.grant(Resource.TOPIC, topic, Operation.READ)
+
+    request.member_epoch = joined.member_epoch
+    while not (assigned := client.call(request, version=1).assignment.topic_partitions):
+        pass
+    assert [each.topic_id for each in assigned] == [topic_id]
 
 
 def test_client_that_may_create_a_topic_does_not_receive_its_configs(secured: Secured, client: RawClient) -> None:

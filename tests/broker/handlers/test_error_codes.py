@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from support.log import batch
-from support.processes.broker_process import BrokerProcess
+import pytest
+from support.log import batch, records_of
+from support.processes.broker_process import BrokerProcess, StartBroker
+from support.processes.confluent import create_topic
 from support.processes.raw_client import RawClient
 
 from millstream.protocol.api_keys import ApiKey
@@ -16,8 +18,11 @@ from millstream.protocol.messages.acls import (
     DescribeAclsRequest,
 )
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
+from millstream.protocol.messages.consumer_groups import ConsumerGroupDescribeRequest
+from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from millstream.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 from millstream.protocol.messages.topics import (
     CreatableTopic,
     CreateTopicsRequest,
@@ -89,3 +94,56 @@ def test_version_0_of_offset_requests_is_not_advertised(broker: BrokerProcess) -
         served = {api.api_key: api.min_version for api in client.call(ApiVersionsRequest(), version=0).api_keys}
 
     assert (served[ApiKey.OFFSET_COMMIT], served[ApiKey.OFFSET_FETCH]) == (1, 1)
+
+
+def fetch_request(*partitions: tuple[str, int], **fields: int) -> FetchRequest:
+    topics = [
+        FetchTopic(topic=name, partitions=[FetchPartition(partition=index, partition_max_bytes=1000, **fields)])
+        for name, index in partitions
+    ]
+    return FetchRequest(max_wait_ms=0, topics=topics)
+
+
+def test_consumer_beyond_the_end_learns_where_its_records_diverge(broker: BrokerProcess, topic: str) -> None:
+    """After OFFSET_OUT_OF_RANGE, it would jump to the start or the end of the partition."""
+    with RawClient(broker.bootstrap) as client:
+        create(client, topic)
+        client.produce(topic, batch(b"a", b"b"))
+
+        response = client.call(fetch_request((topic, 0), fetch_offset=5, last_fetched_epoch=0), version=12)
+
+    [data] = response.responses[0].partitions
+    assert (data.error_code, data.high_watermark, data.records) == (ErrorCode.NONE, 2, b"")
+    assert (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) == (0, 2)
+
+
+def test_fetch_answers_in_the_order_of_the_request(broker: BrokerProcess, topic: str) -> None:
+    """Only the first partition of a response may exceed the limits (KIP-74)."""
+    create_topic(broker.bootstrap, topic, 2)
+    create_topic(broker.bootstrap, f"{topic}.other")
+    order = [(topic, 1), (f"{topic}.other", 0), (topic, 0)]
+    with RawClient(broker.bootstrap) as client:
+        response = client.call(fetch_request(*order), version=12)
+
+    assert [(each.topic, data.partition_index) for each in response.responses for data in each.partitions] == order
+
+
+@pytest.mark.parametrize("version", [4, 9])
+def test_topic_with_zstd_can_be_read_with_any_version_that_has_batches(broker: BrokerProcess, topic, version) -> None:
+    create_topic(broker.bootstrap, topic, configs={"compression.type": "zstd"})
+    with RawClient(broker.bootstrap) as client:
+        client.produce(topic, batch(b"a"))
+
+        [data] = client.call(fetch_request((topic, 0)), version=version).responses[0].partitions
+
+    assert (data.error_code, [record.value for record in records_of(data.records)]) == (ErrorCode.NONE, [b"a"])
+
+
+def test_groups_of_a_protocol_that_is_switched_off_cannot_be_described(start_broker: StartBroker) -> None:
+    broker = start_broker({"group.coordinator.rebalance.protocols": "classic"})
+    with RawClient(broker.bootstrap) as client:
+        for request in (ConsumerGroupDescribeRequest, StreamsGroupDescribeRequest):
+            groups = client.call(request(group_ids=["a", "b"]), version=0).groups
+            assert [(group.group_id, group.error_code) for group in groups] == [
+                (group_id, ErrorCode.UNSUPPORTED_VERSION) for group_id in "ab"
+            ]

@@ -34,6 +34,7 @@ def begin_heartbeat(
     group: str = "g",
     version: int = 1,
     hidden_topics: Collection[str] = (),
+    acls: object = None,
     owned: Sequence[tuple[bytes, int]] | None = None,
     **fields: Any,
 ) -> Asked:
@@ -50,7 +51,7 @@ def begin_heartbeat(
         **fields,
     )
     may_describe = lambda topic: topic not in hidden_topics  # noqa: E731
-    return world.begin(world.coordinator.consumer.heartbeat(world.context(version), request, may_describe))
+    return world.begin(world.coordinator.consumer.heartbeat(world.context(version), request, may_describe, acls))
 
 
 class HeartbeatClient:

@@ -71,7 +71,13 @@ def task_ids(tasks: Iterable[AssignedTask], role: str) -> list[TaskIds]:
 
 
 def send_heartbeat(
-    world: GroupWorld, member_id: str, epoch: int, *, owned: Iterable[AssignedTask] | None = None, **fields: Any
+    world: GroupWorld,
+    member_id: str,
+    epoch: int,
+    *,
+    version: int = 1,
+    owned: Iterable[AssignedTask] | None = None,
+    **fields: Any,
 ) -> Answer:
     """Sends only what is given, as clients do after they have joined."""
     if owned is not None:
@@ -85,7 +91,7 @@ def send_heartbeat(
     request = StreamsGroupHeartbeatRequest(
         **{"group_id": "g", "member_id": member_id, "member_epoch": epoch, "endpoint_information_epoch": -1, **fields}
     )
-    answer: Answer = world.ask(world.coordinator.streams.heartbeat(world.context(1), request)).response
+    answer: Answer = world.ask(world.coordinator.streams.heartbeat(world.context(version), request)).response
     return answer
 
 

@@ -409,3 +409,105 @@ def test_coordinator_chooses_the_member_id_for_old_clients(world: GroupWorld) ->
 
     assert response.member_id
     assert response.member_id in consumer_group(world).members
+
+
+# --- changes that begin a new assignment ---------------------------------------------------------------------------
+
+
+def test_static_members_that_return_with_another_assignor_get_its_assignment(world: GroupWorld) -> None:
+    world.set_topic("payments", 1, b"\2" * 16)
+    world.set_topic("orders", 1)
+    before = [HeartbeatClient(world, name, "orders", "payments", instance=name) for name in "AB"]
+    settle(*before)
+    assert [len(member.owned) for member in before] == [1, 1]
+    for member in before:
+        member.leave(LEAVE_FOR_NOW)
+
+    after = [HeartbeatClient(world, f"{name}2", "orders", "payments", instance=name, assignor="range") for name in "AB"]
+    settle(*after)
+
+    assert [len(member.owned) for member in after] == [2, 0]
+
+
+def test_matches_of_an_expression_follow_the_acls(world: GroupWorld) -> None:
+    client = HeartbeatClient(world, "A", expression="orders")
+    client.heartbeat(hidden_topics={"orders"}, acls="none")
+    assert client.partitions() == []
+
+    world.advance(1_000)
+    client.heartbeat(acls="granted")
+    assert client.partitions() == [0, 1, 2, 3]
+
+    world.advance(1_000)
+    client.heartbeat(hidden_topics={"orders"}, acls="revoked")
+    assert client.partitions() == []
+
+
+def test_group_settles_when_its_members_may_describe_different_topics(world: GroupWorld) -> None:
+    allowed, denied = (HeartbeatClient(world, name, expression="orders") for name in "AB")
+    epochs = []
+
+    for _ in range(6):
+        allowed.heartbeat()
+        denied.heartbeat(hidden_topics={"orders"})
+        epochs.append(consumer_group(world).epoch)
+        world.advance(1_000)
+
+    assert len(set(epochs)) == 1
+
+
+def test_expression_is_resolved_again_after_its_interval(make_world) -> None:
+    world = make_world(group_consumer_regex_refresh_interval_ms=10_000)
+    client = HeartbeatClient(world, "A", expression="orders")
+    for _ in range(2):
+        client.heartbeat(hidden_topics={"orders"})
+    world.advance(9_000)
+    client.heartbeat()
+    assert client.partitions() == []
+
+    world.advance(1_000)
+    client.heartbeat()
+
+    assert client.partitions() == [0, 1, 2, 3]
+
+
+# --- descriptions --------------------------------------------------------------------------------------------------
+
+
+def held(world: GroupWorld) -> dict[str, dict[str, list[int]]]:
+    [group] = world.ask(world.coordinator.administration.describe_consumer_groups(["g"])).response
+    return {
+        member.member_id: {topic.topic_name: topic.partitions for topic in member.assignment.topic_partitions}
+        for member in group.members
+    }
+
+
+def test_member_is_described_with_its_partitions_until_it_has_given_them_up(world: GroupWorld) -> None:
+    first, second = HeartbeatClient(world, "A", "orders"), HeartbeatClient(world, "B", "orders")
+    settle(first)
+    second.heartbeat()
+
+    first.heartbeat()
+    assert (first.partitions(), held(world)) == ([0, 1], {"A": {"orders": [0, 1, 2, 3]}, "B": {}})
+
+    first.heartbeat()
+    assert held(world) == {"A": {"orders": [0, 1]}, "B": {}}
+
+
+def test_member_is_described_with_partitions_of_a_topic_that_it_has_just_unsubscribed(world: GroupWorld) -> None:
+    world.set_topic("payments", 2, b"\2" * 16)
+    client = HeartbeatClient(world, "A", "payments")
+    settle(client)
+
+    client.subscribe("missing")
+
+    assert (client.owned, held(world)) == (frozenset(), {"A": {"payments": [0, 1]}})
+
+
+@pytest.mark.parametrize("protocol", ["consumer", "share", "streams"])
+def test_empty_group_id_cannot_be_described(world: GroupWorld, protocol: str) -> None:
+    describe = getattr(world.coordinator.administration, f"describe_{protocol}_groups")
+
+    codes = {group.group_id: group.error_code for group in world.ask(describe(["other", ""])).response}
+
+    assert codes == {"": ErrorCode.INVALID_GROUP_ID, "other": ErrorCode.GROUP_ID_NOT_FOUND}

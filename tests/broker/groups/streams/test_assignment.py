@@ -104,3 +104,20 @@ def test_every_process_has_at_most_one_copy_of_a_task(seed: int) -> None:
         for task in everything:
             assert copies[task] == (1 + min(standbys, len(of_process) - 1) if task[0] in "02" else 1)
         members = {name: (processes[name], each) for name, each in found.items()}
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_copies_of_a_task_are_in_different_zones_and_stay_there(seed: int) -> None:
+    generator = random.Random(seed)
+    zones = [*"abc", *generator.choices("abc", k=generator.randrange(8)), None]
+    places = {f"p{index}": (zone,) for index, zone in enumerate(zones)}
+    members = new(**{process: process for process in places})
+
+    first = finish(assign_tasks(members, {"0": 12}, stateful={"0"}, standby_replicas=2, places=places))
+    members = {member_id: (member_id, first[member_id]) for member_id in members}
+    second = finish(assign_tasks(members, {"0": 12}, stateful={"0"}, standby_replicas=2, places=places))
+
+    for partition in range(12):
+        copies = [places[member_id] for member_id, own in first.items() for _, task in own if task[1] == partition]
+        assert len(set(copies)) == len(copies) == 3
+    assert second == first

@@ -26,7 +26,7 @@ from millstream.broker.groups.streams.group import StreamsGroup
 from millstream.broker.groups.streams.member import ACTIVE, STANDBY
 from millstream.broker.groups.streams.topology import TASKS_MAX, StatusCode
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.streams_groups import Endpoint, TaskIds
+from millstream.protocol.messages.streams_groups import Endpoint, KeyValue, TaskIds
 
 SESSION_TIMEOUT_MS = 45_000
 WORD_COUNT = topology(
@@ -351,3 +351,68 @@ def test_timer_of_a_streams_group_does_not_disturb_a_consumer_group_that_replace
     world.advance(5000)  # `advance` fails if the callback of a timer fails
 
     assert consumer.heartbeat() is ErrorCode.NONE
+
+
+def test_first_assignment_waits_for_members_also_while_internal_topics_are_created(make_world) -> None:
+    world = make_world()
+    first, second = StreamsClient(world, "A", COUNT), StreamsClient(world, "B", COUNT)
+    first.heartbeat()
+    assert first.status == [StatusCode.ASSIGNMENT_DELAYED, StatusCode.MISSING_INTERNAL_TOPICS]
+    first.heartbeat()
+    second.heartbeat()
+    assert (first.tasks(), first.status) == ({}, [StatusCode.ASSIGNMENT_DELAYED])
+
+    world.advance(3_000)
+    settle(first, second, rounds=1)
+
+    assert (first.tasks(), second.tasks()) == ({"0": [0, 2]}, {"0": [1, 3]})
+
+
+def test_member_that_leaves_can_stop_the_application(world: GroupWorld) -> None:
+    """An instance that fails may have no time for another heartbeat before its last one."""
+    failed, other = StreamsClient(world, "A"), StreamsClient(world, "B")
+    settle(failed, other)
+
+    send_heartbeat(world, "A", -1, shutdown_application=True)
+    other.heartbeat()
+
+    assert other.status == [StatusCode.SHUTDOWN_APPLICATION]
+
+
+def test_members_get_the_settings_of_their_group(world: GroupWorld) -> None:
+    client = StreamsClient(world, "A")
+    client.heartbeat()
+    assert (client.response.task_offset_interval_ms, client.response.acceptable_recovery_lag) == (60_000, 10_000)
+
+    world.group_configs["g"] = {"streams.task.offset.interval.ms": "45000", "streams.acceptable.recovery.lag": "7"}
+    client.heartbeat()
+
+    assert (client.response.task_offset_interval_ms, client.response.acceptable_recovery_lag) == (45_000, 7)
+
+
+def test_standbys_move_to_the_other_zone_when_the_group_names_the_tag(world: GroupWorld) -> None:
+    world.group_configs["g"] = {"streams.num.standby.replicas": "1"}
+    clients = [StreamsClient(world, name, COUNT) for name in "ABC"]
+    for client, zone in zip(clients, ("east", "east", "west"), strict=True):
+        client.heartbeat(client_tags=[KeyValue(key="zone", value=zone)])
+    settle(*clients)
+    assert len(clients[2].owned) < 4
+
+    world.group_configs["g"] = {"streams.num.standby.replicas": "1", "streams.rack.aware.assignment.tags": "zone"}
+    settle(*clients)
+    assert sorted(partition for _, (_, partition) in clients[2].owned) == [0, 1, 2, 3]
+
+    epoch = streams_group(world).epoch
+    world.reload()
+    settle(*clients)
+    assert (streams_group(world).epoch, clients[0].status) == (epoch, [])
+
+
+@pytest.mark.parametrize(("version", "status"), [(0, []), (1, [StatusCode.MISSING_CLIENT_TAGS])])
+def test_member_learns_that_it_lacks_a_tag_if_its_version_has_the_status(world: GroupWorld, version, status) -> None:
+    world.group_configs["g"] = {"streams.rack.aware.assignment.tags": "zone,rack"}
+    client = StreamsClient(world, "A")
+
+    client.heartbeat(client_tags=[KeyValue(key="zone", value="east")], version=version)
+
+    assert (client.status, client.tasks()) == (status, {"0": [0, 1, 2, 3]})
