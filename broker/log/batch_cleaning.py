@@ -36,19 +36,20 @@ from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
 from millstream.protocol.records import (
     BatchHeader,
     ControlType,
-    Record,
-    build_batch,
     empty_batch,
+    filter_batch,
     read_control_type,
-    read_records,
+    read_outlines,
+    read_record_block,
 )
 
 # Approximate memory of a dict entry with a short bytes key.
-BYTES_PER_ENTRY = 160
+BYTES_PER_ENTRY = 176
 MEMORY_BYTES_DEFAULT = 134_217_728
 
-# Longer keys are replaced by a digest of this size. Collisions are practically impossible.
-DIGEST_BYTES = 16
+# Longer keys are replaced by a digest of this size. Collisions are practically impossible. A digest takes longer than
+# all other work for a record, so keys such as UUIDs get none.
+DIGEST_BYTES = 47
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,25 +89,28 @@ def clean_batch(
         return _clean_marker(batch, header, rules, transactions)
     if transactions.is_aborted(header):
         return _without_records(header, rules)
-    records = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
+    block = read_record_block(batch, 0, header, DECOMPRESSED_BYTES_MAX)
     tombstones_stay = not rules.is_past_horizon(header)
     latest = rules.offsets.latest
-    kept = [
-        record
-        for record in records
-        if record.key is not None
-        and record.offset >= (latest_offset := latest(record.key))
-        and (record.value is not None or tombstones_stay or record.offset != latest_offset)
-    ]
+    kept, has_tombstone = [], False
+    for outline in read_outlines(block, header):
+        offset, _, key, has_value, _, _ = outline
+        if key is None or offset < (latest_offset := latest(key)):
+            continue
+        if has_value:
+            kept.append(outline)
+        elif tombstones_stay or offset != latest_offset:
+            kept.append(outline)
+            has_tombstone = True
     if not kept:
         return _without_records(header, rules)
     old_horizon_ms = header.base_timestamp if header.has_delete_horizon else None
     horizon_ms = None
-    if any(record.value is None for record in kept):
+    if has_tombstone:
         horizon_ms = rules.new_horizon_ms if old_horizon_ms is None else old_horizon_ms
-    if len(kept) == len(records) and horizon_ms == old_horizon_ms:
+    if len(kept) == header.record_count and horizon_ms == old_horizon_ms:
         return batch
-    return _rebuild(header, kept, horizon_ms)
+    return filter_batch(header, block, kept, horizon_ms)
 
 
 def _clean_marker(
@@ -118,8 +122,8 @@ def _clean_marker(
         return _without_records(header, rules) if rules.is_past_horizon(header) else batch
     if rules.new_horizon_ms is None:
         return batch
-    records = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-    return _rebuild(header, records, rules.new_horizon_ms)
+    block = read_record_block(batch, 0, header, DECOMPRESSED_BYTES_MAX)
+    return filter_batch(header, block, read_outlines(block, header), rules.new_horizon_ms)
 
 
 def _without_records(header: BatchHeader, rules: CleaningRules) -> bytes | None:
@@ -136,23 +140,6 @@ def _is_needed(header: BatchHeader, rules: CleaningRules) -> bool:
         return header.last_offset == last_offset
     # This epoch has only markers. The last one preserves the epoch.
     return header.is_control and header.producer_epoch == epoch
-
-
-def _rebuild(header: BatchHeader, records: list[Record], horizon_ms: int | None) -> bytes:
-    return build_batch(
-        records,
-        base_offset=header.base_offset,
-        last_offset=header.last_offset,
-        partition_leader_epoch=header.partition_leader_epoch,
-        compression=header.compression,
-        log_append_time_ms=header.max_timestamp if header.is_log_append_time else None,
-        delete_horizon_ms=horizon_ms,
-        producer_id=header.producer_id,
-        producer_epoch=header.producer_epoch,
-        base_sequence=header.base_sequence,
-        transactional=header.is_transactional,
-        control=header.is_control,
-    )
 
 
 class OffsetMap:

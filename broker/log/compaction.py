@@ -44,9 +44,9 @@ from millstream.broker.log.segment import (
     scan_headers,
     verified_batches,
 )
-from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
+from millstream.broker.log.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import BatchHeader, Record, read_records
+from millstream.protocol.records import BatchHeader
 from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
@@ -205,9 +205,9 @@ class Compaction:
                     self._segments = [each for each in self._segments if each.base_offset < self.end_offset]
                     return
                 has_progress = True
-                for record in _records(batch, header):
-                    if record.key is not None:
-                        offsets.put(record.key, record.offset)
+                for offset, _, key, _, _, _ in stored_outlines(batch, header):
+                    if key is not None:
+                        offsets.put(key, offset)
 
     def _map_expired_tombstones(
         self, disk: Disk, segment: Segment, rules: CleaningRules, transactions: CleanedTransactions
@@ -222,9 +222,9 @@ class Compaction:
             is_wanted = rules.is_past_horizon(header) and header.record_count and not header.is_control
             if is_wanted and len(offsets) * 2 < offsets.entries_max and not transactions.is_aborted(header):
                 [(batch, _)] = _batches(disk, segment, position, position + header.size_bytes)
-                for record in _records(batch, header):
-                    if record.key is not None and record.value is None:
-                        offsets.put(record.key, record.offset)
+                for offset, _, key, has_value, _, _ in stored_outlines(batch, header):
+                    if key is not None and not has_value:
+                        offsets.put(key, offset)
         return segment.size_bytes
 
     def _grouped(self) -> Iterator[tuple[list[Segment], int]]:
@@ -350,7 +350,3 @@ def _batches(disk: Disk, segment: Segment, start: int, end: int) -> Iterator[tup
         yield batch, header
     if reached != end:
         raise CorruptionError(f"{segment.log_path} is damaged at byte {reached}, so the log is not compacted")
-
-
-def _records(batch: memoryview, header: BatchHeader) -> list[Record]:
-    return read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)

@@ -16,9 +16,9 @@ from typing import Protocol
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.segment import Segment
 from millstream.broker.log.stored_slices import StoredSlice
-from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
+from millstream.broker.log.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, peek_batch_header, read_records
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Outline, peek_batch_header
 from millstream.wal import CorruptionError
 
 # Bytes read after the index entry at the end of a stored slice: one index interval and the next header.
@@ -236,9 +236,9 @@ def _first_at_or_after(segment: Segment, timestamp: int, start_offset: int) -> T
     for position, header in segment.scan(start[0]):
         if header.max_timestamp < timestamp or header.last_offset < start_offset:
             continue
-        for record in _records(segment, position, header):
-            if record.timestamp >= timestamp and record.offset >= start_offset:
-                return TimestampOffset(record.offset, record.timestamp, header.partition_leader_epoch)
+        for offset, record_timestamp, _, _, _, _ in _outlines(segment, position, header):
+            if record_timestamp >= timestamp and offset >= start_offset:
+                return TimestampOffset(offset, record_timestamp, header.partition_leader_epoch)
     return None
 
 
@@ -276,17 +276,16 @@ def _newest_in(segment: Segment, start_offset: int, end_offset: int, known: int 
             break
         if best is not None and header.max_timestamp <= best.timestamp:
             continue
-        for record in _records(segment, position, header):
-            visible = start_offset <= record.offset < end_offset
-            if visible and (best is None or record.timestamp > best.timestamp):
-                best = TimestampOffset(record.offset, record.timestamp, header.partition_leader_epoch)
+        for offset, timestamp, _, _, _, _ in _outlines(segment, position, header):
+            if start_offset <= offset < end_offset and (best is None or timestamp > best.timestamp):
+                best = TimestampOffset(offset, timestamp, header.partition_leader_epoch)
         if best is not None and best.timestamp == known:
             break
     return best
 
 
-def _records(segment: Segment, position: int, header: BatchHeader) -> list[Record]:
+def _outlines(segment: Segment, position: int, header: BatchHeader) -> list[Outline]:
     if not header.record_count:
         return []
     data = segment.disk.pread(segment.log_path, header.size_bytes, position)
-    return read_records(data, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
+    return stored_outlines(data, header)

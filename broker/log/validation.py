@@ -28,14 +28,15 @@ from millstream.protocol.records import (
     BatchHeader,
     BatchTooLarge,
     CheckedRecords,
-    Record,
-    build_batch,
+    Outline,
+    assemble,
     check_records,
     convert_up,
     is_legacy,
     null_key_indexes,
     read_batch_header,
-    read_records,
+    read_outlines,
+    read_record_block,
     recompress,
     record_sizes,
     restamp_log_append_time,
@@ -162,6 +163,11 @@ def validate(
     return records, header, -1
 
 
+def stored_outlines(batch: Buffer, header: BatchHeader) -> list[Outline]:
+    """The records of a batch that has been validated, without their values and headers."""
+    return read_outlines(read_record_block(batch, 0, header, DECOMPRESSED_BYTES_MAX), header)
+
+
 def _convert_up(records: Buffer, limits: Limits) -> Buffer:
     """Convert message sets of magic 0 and 1 to one batch. The caller rejects other invalid data."""
     if is_legacy(records):
@@ -233,34 +239,21 @@ def _check_timestamps(
         _refuse_timestamps(records, header, earliest, latest)
     if checked.max_timestamp != header.max_timestamp:
         # Indexes and retention use the header's largest timestamp, so correct it.
-        rows = read_records(records, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-        records = _rebuild(header, rows)
+        block = memoryview(records)[RECORD_BATCH_HEADER_SIZE:]
+        records = assemble(header._replace(max_timestamp=checked.max_timestamp), block)
         header = read_batch_header(records)
     return records, header
 
 
 def _refuse_timestamps(records: Buffer, header: BatchHeader, earliest: int, latest: int) -> None:
-    rows = read_records(records, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
     errors = [
-        (index, f"timestamp {row.timestamp} is outside of [{earliest}, {latest}]")
-        for index, row in enumerate(rows)
+        (index, f"timestamp {timestamp} is outside of [{earliest}, {latest}]")
+        for index, (_, timestamp, *_) in enumerate(stored_outlines(records, header))
         # Records without a timestamp are always valid.
-        if row.timestamp != NO_TIMESTAMP and not earliest <= row.timestamp <= latest
+        if timestamp != NO_TIMESTAMP and not earliest <= timestamp <= latest
     ]
     if errors:
         raise InvalidRecords(ErrorCode.INVALID_TIMESTAMP, errors[0][1], errors)
-
-
-def _rebuild(header: BatchHeader, rows: list[Record]) -> bytes:
-    return build_batch(
-        rows,
-        base_offset=header.base_offset,
-        compression=header.compression,
-        producer_id=header.producer_id,
-        producer_epoch=header.producer_epoch,
-        base_sequence=header.base_sequence,
-        transactional=header.is_transactional,
-    )
 
 
 def _null_keys(records: Buffer, header: BatchHeader) -> InvalidRecords:

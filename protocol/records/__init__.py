@@ -49,7 +49,7 @@ from millstream.protocol.records.batch import (
     stamp_prefix,
     verify_crc,
 )
-from millstream.protocol.records.build import build_batch
+from millstream.protocol.records.build import build_batch, filter_batch
 from millstream.protocol.records.check import CheckedRecords, check_records, null_key_indexes, record_sizes
 from millstream.protocol.records.compression import Compression, compress, decompress
 from millstream.protocol.records.control import (
@@ -102,6 +102,7 @@ __all__ = [
     "decompress",
     "empty_batch",
     "end_transaction_marker",
+    "filter_batch",
     "is_legacy",
     "iterate_batches",
     "iterate_checked_batches",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from millstream.protocol.records.batch import (
+    COMPRESSION_MASK,
     CONTROL_BIT,
     DELETE_HORIZON_BIT,
     LOG_APPEND_TIME_BIT,
@@ -13,7 +14,7 @@ from millstream.protocol.records.batch import (
     assemble,
 )
 from millstream.protocol.records.compression import Compression, compress
-from millstream.protocol.records.record import Record, encode_headers
+from millstream.protocol.records.record import Outline, Record, encode_headers
 from millstream.protocol.records.varint import NULL_LENGTH, VARINTS, VARINTS_KNOWN, encode_varint
 
 
@@ -76,6 +77,30 @@ def build_batch(
         len(rows),
     )
     return assemble(header, block)
+
+
+def filter_batch(header: BatchHeader, block: bytes, kept: list[Outline], delete_horizon_ms: int | None) -> bytes:
+    """The batch with only some of its records (at least one), for compaction. Its offsets do not change.
+
+    `kept` are from `read_outlines(block, header)`. Only their sizes and timestamp deltas are encoded again.
+    """
+    attributes = header.attributes & (COMPRESSION_MASK | LOG_APPEND_TIME_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)
+    base_timestamp = max_timestamp = kept[0][1]
+    if delete_horizon_ms is not None:
+        attributes |= DELETE_HORIZON_BIT
+        base_timestamp = delete_horizon_ms
+    parts: list[bytes] = []
+    for _, timestamp, _, _, start, end in kept:
+        if timestamp > max_timestamp:
+            max_timestamp = timestamp
+        delta = timestamp - base_timestamp
+        encoded = VARINTS[delta] if 0 <= delta < VARINTS_KNOWN else encode_varint(delta)
+        size = 1 + len(encoded) + end - start
+        parts += (VARINTS[size] if size < VARINTS_KNOWN else encode_varint(size), b"\0", encoded, block[start:end])
+    filtered = header._replace(
+        attributes=attributes, base_timestamp=base_timestamp, max_timestamp=max_timestamp, record_count=len(kept)
+    )
+    return assemble(filtered, compress(header.compression, b"".join(parts)))
 
 
 def encode_records(records: list[Record], base_offset: int, base_timestamp: int) -> bytes:

@@ -15,6 +15,7 @@ from millstream.protocol.records import (
     Compression,
     ControlType,
     Record,
+    assemble,
     build_batch,
     empty_batch,
     end_transaction_marker,
@@ -164,6 +165,16 @@ def test_wrong_largest_timestamp_in_the_header_is_corrected() -> None:
     lying[17:21] = crc32c(bytes(lying[21:])).to_bytes(4, "big")
     assert header.max_timestamp == NOW_MS - 5
     assert on_disk.append(bytes(lying)).max_timestamp == NOW_MS
+
+
+@pytest.mark.parametrize("codec", Compression)
+def test_records_are_stored_as_sent_when_the_header_lacks_their_largest_timestamp(codec: Compression) -> None:
+    on_disk = LogOnDisk()
+    right = batch(b"a", b"b" * 300, compression=codec)
+
+    on_disk.append(assemble(read_batch_header(right)._replace(max_timestamp=-1), right[61:]))
+
+    assert bytes(on_disk.log.read(0, max_bytes=1000, max_offset=2).records)[16:] == right[16:]
 
 
 def test_log_append_time_is_stored_and_returned() -> None:

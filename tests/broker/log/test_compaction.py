@@ -12,6 +12,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
+from millstream.broker.log.batch_cleaning import BYTES_PER_ENTRY
 from millstream.broker.log.log_cleaner import RETRY_MS
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
 
@@ -279,7 +280,7 @@ def test_compaction_merges_small_segments_up_to_segment_bytes() -> None:
 
 
 def test_compaction_needs_several_passes_when_memory_is_small() -> None:
-    on_disk = LogOnDisk(CONFIG, cleaner_memory_bytes=160 * 8)
+    on_disk = LogOnDisk(CONFIG, cleaner_memory_bytes=BYTES_PER_ENTRY * 8)
     latest = fill(on_disk, keys=30, rounds=6)
     rounds = 0
     while on_disk.compact(NOW_MS):

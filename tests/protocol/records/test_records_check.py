@@ -13,9 +13,11 @@ from millstream.protocol.records import (
     Record,
     build_batch,
     check_records,
+    filter_batch,
     null_key_indexes,
     read_batch_header,
     read_outlines,
+    read_record_block,
     read_records,
 )
 from millstream.protocol.records.batch import assemble
@@ -106,6 +108,30 @@ def test_validation_accepts_the_same_records_as_decoding(rows: list[Record], dam
         block[int(place * len(block))] = byte
 
     assert_validation_agrees_with_decoding(bytes(block), len(rows))
+
+
+@given(
+    rows=produced(),
+    step=st.integers(1, 5),
+    compression=st.sampled_from(Compression),
+    log_append_time_ms=st.sampled_from([None, 5]),
+    old_horizon_ms=st.sampled_from([None, 7]),
+    horizon_ms=st.sampled_from([None, 7, 2**50]),
+)
+def test_filtered_batch_equals_one_built_from_the_kept_records(
+    rows, step, compression, log_append_time_ms, old_horizon_ms, horizon_ms
+) -> None:
+    same = {"compression": compression, "log_append_time_ms": log_append_time_ms, "last_offset": len(rows) + 2}
+    same |= {"partition_leader_epoch": 4, "producer_id": 9, "producer_epoch": 1, "base_sequence": 3}
+    batch = build_batch(rows, delete_horizon_ms=old_horizon_ms, transactional=True, **same)
+    header = read_batch_header(batch)
+    block = read_record_block(batch, 0, header, BYTES_MAX)
+    first = (step - 1) % len(rows)
+
+    filtered = filter_batch(header, block, read_outlines(block, header)[first::step], horizon_ms)
+
+    kept = read_records(batch, 0, header, decompressed_bytes_max=BYTES_MAX)[first::step]
+    assert filtered == build_batch(kept, delete_horizon_ms=horizon_ms, transactional=True, **same)
 
 
 @pytest.mark.parametrize("count", [63, 64, 65, 8191, 8192, 8193, 20_000])
