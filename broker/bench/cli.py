@@ -120,7 +120,26 @@ RateLimit = Annotated[
     ),
 ]
 KeyPattern = Annotated[str, typer.Option("--key-pattern", help="random, sequential or fixed.")]
-PayloadPattern = Annotated[str, typer.Option("--payload-pattern", help="random, zeros or text.")]
+PayloadPattern = Annotated[
+    str,
+    typer.Option(
+        "--payload-pattern",
+        help="random, zeros or text; events: as applications write them, with a UUID as the key, about 100 to 600 "
+        "bytes of JSON and two headers.",
+    ),
+]
+PayloadFile = Annotated[
+    str,
+    typer.Option(
+        "--payload-file",
+        metavar="FILE",
+        help="Send the lines of this file as values, again and again. At most its first 20,000 lines and 16 MiB are "
+        "used. Empty lines are skipped.",
+    ),
+]
+Header = Annotated[
+    list[str] | None, typer.Option("--header", metavar="NAME=VALUE", help="A header of every record. Repeatable.")
+]
 CreateTopic = Annotated[
     bool, typer.Option("--create-topic", help="Fail if the topic exists. Default: use an existing topic.")
 ]
@@ -189,6 +208,8 @@ def bench(
     metadata_step: MetadataStep = "create-delete",
     verbose: Verbose = False,
     quiet: Quiet = False,
+    payload_file: PayloadFile = "",
+    header: Header = None,
 ) -> None:
     """Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.
 
@@ -197,6 +218,7 @@ def bench(
     \b
     Examples:
       millstream bench --concurrency 64 --duration 10s
+      millstream bench --payload-pattern events --records-per-request 50 --compression lz4
       millstream bench --mode consume --message-count 1000000
       millstream bench --mode round-trip --rate-limit 1000 --acks all
     """

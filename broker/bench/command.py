@@ -71,6 +71,7 @@ def read_options(arguments: Mapping[str, Any]) -> BenchOptions:
     fields["warmup_s"] = parse_duration(fields.pop("warmup_duration"))
     fields["acks"] = parse_acks(fields["acks"])
     fields["topic_configs"] = _settings(fields.pop("topic_config") or [])
+    fields["headers"] = tuple(fields.pop("header", None) or ())
     fields["verify"] = fields.pop("validate")
     return BenchOptions(**fields)
 

@@ -9,12 +9,11 @@ from __future__ import annotations
 import itertools
 import struct
 
-from millstream.broker.bench.payload import IDENTITY, IDENTITY_BYTES
+from millstream.broker.bench.payload import IdentityReader, is_compressed
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
-from millstream.protocol.records import read_batch_header, read_records
 
 FETCH_VERSION = 11
 CLIENT_ID = "millstream-bench"
@@ -121,28 +120,16 @@ def next_offset(buffer: bytearray | bytes, last_batch_at: int) -> int:
 
 
 class TimestampReader:
-    """Reads when batches were sent. The time is in the first record of each batch (see payload.py)."""
+    """Reads when batches were sent. The time is in the identity of each batch (see payload.py)."""
 
     def __init__(self) -> None:
-        self._identity_at = -1
-        self._size = -1
+        self._identities = IdentityReader()
 
     def read(self, buffer: bytearray | bytes, positions: list[int]) -> list[int]:
-        found = []
-        for position, end in itertools.pairwise(positions):
-            if end - position != self._size:
-                self._learn(buffer, position, end)
-            if self._identity_at >= 0:
-                found.append(IDENTITY.unpack_from(buffer, position + self._identity_at)[2])
-        return found
-
-    def _learn(self, buffer: bytearray | bytes, position: int, end: int) -> None:
-        """Find the position of the time in a batch. It is the same in all batches of the same size."""
-        batch = bytes(memoryview(buffer)[position:end])
-        header = read_batch_header(batch)
-        self._size, self._identity_at = end - position, -1
-        if header.attributes & 7:
-            return
-        value = read_records(batch, 0, header, decompressed_bytes_max=1 << 30)[0].value or b""
-        if len(value) >= IDENTITY_BYTES:
-            self._identity_at = batch.find(value)
+        """Compressed batches are skipped, because decoding them would delay the others."""
+        identities = [
+            self._identities.read(buffer, start, end)
+            for start, end in itertools.pairwise(positions)
+            if not is_compressed(buffer, start)
+        ]
+        return [identity[2] for identity in identities if identity is not None]

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any
 
 from millstream.broker.bench.cluster import BenchError
-from millstream.broker.bench.payload import IDENTITY, IDENTITY_BYTES, make_key, make_value
+from millstream.broker.bench.payload import IDENTITY, IDENTITY_BYTES, IDENTITY_HEADER, identity_of, make_key
 from millstream.broker.bench.spec import WorkerSpec
 from millstream.broker.bench.window import DRAIN_NS, NS_PER_S, Tally, Window, overdue
 
@@ -72,8 +72,14 @@ class LibrdkafkaProducer:
                 **spec.client_settings,
             }
         )
-        self._value = bytearray(make_value(spec.payload_pattern, spec.message_size, seed=1))
-        self._keys = [make_key(spec.key_pattern, number) for number in range(_KEYS)]
+        payload = spec.payload
+        self._identity_is_header = payload.varies
+        if payload.varies:
+            self._records = [payload.record(number) for number in range(payload.distinct_count)]
+        else:
+            _, value, headers = payload.record(1)
+            rest = value[IDENTITY_BYTES:]
+            self._records = [(make_key(payload.key_pattern, number), rest, headers) for number in range(_KEYS)]
         self._sent = 0
         self._failed: dict[str, list[int]] = {}
         self._unknown: set[int] = set()
@@ -121,7 +127,12 @@ class LibrdkafkaProducer:
         self._sent += 1
         self._outstanding += 1
         self._unknown.add(sequence)
-        IDENTITY.pack_into(self._value, 0, self._connection_id, sequence, sent_at)
+        identity = IDENTITY.pack(self._connection_id, sequence, sent_at)
+        key, value, headers = self._records[sequence % len(self._records)]
+        if self._identity_is_header:
+            headers = [*headers, (IDENTITY_HEADER, identity)]
+        else:
+            value = identity + value
 
         def delivered(error: Any, message: Any) -> None:
             self._outstanding -= 1
@@ -130,15 +141,13 @@ class LibrdkafkaProducer:
             if error is None:
                 tally.latencies_us.append((now_ns() - sent_at) // 1000)
                 tally.records += 1
-                tally.bytes += self.spec.message_size
+                tally.bytes += len(value)
             else:
                 tally.failed += 1
                 self._failed[str(sequence)] = [1]
                 self._errors[error.str()] = self._errors.get(error.str(), 0) + 1
 
-        self._producer.produce(
-            self.spec.topic, value=bytes(self._value), key=self._keys[sequence % _KEYS], on_delivery=delivered
-        )
+        self._producer.produce(self.spec.topic, value=value, key=key, headers=headers, on_delivery=delivered)
 
     def _account(self) -> dict[str, object]:
         return {
@@ -202,7 +211,7 @@ class LibrdkafkaConsumer:
                         errors[name] = errors.get(name, 0) + 1
                         continue
                     left -= 1
-                    self._count(ticking.tally, message.value())
+                    self._count(ticking.tally, message)
             if not found:
                 time.sleep(_CONSUMERS_IDLE_S)
             now = now_ns()
@@ -215,8 +224,9 @@ class LibrdkafkaConsumer:
             consumer.close()
         return {"errors": errors, "accounts": []}
 
-    def _count(self, tally: Tally, value: bytes) -> None:
+    def _count(self, tally: Tally, message: Any) -> None:
+        value = message.value() or b""
         tally.records += 1
         tally.bytes += len(value)
-        if self.spec.timestamps and len(value) >= IDENTITY_BYTES:
-            tally.latencies_us.append((now_ns() - IDENTITY.unpack_from(value)[2]) // 1000)
+        if self.spec.timestamps and (identity := identity_of(value, message.headers())) is not None:
+            tally.latencies_us.append((now_ns() - identity[2]) // 1000)

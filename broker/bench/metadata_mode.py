@@ -48,10 +48,8 @@ class _Worker:
         self.client = new_client(options.bootstrap_servers, options.command_config, timeout_s=timeout_s)
         self.client.metadata([])
         batch = PreparedBatch(
+            options.payload,
             record_count=1,
-            message_size=options.message_size,
-            payload_pattern=options.payload_pattern,
-            key_pattern=options.key_pattern,
             compression=Compression.NONE,
             now_ms=time.time_ns() // 1_000_000,
             seed=1,

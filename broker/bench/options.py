@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass, field
 
 from millstream.broker.bench.cluster import BenchError
-from millstream.broker.bench.payload import IDENTITY_BYTES, KEY_PATTERNS, PAYLOAD_PATTERNS
+from millstream.broker.bench.payload import IDENTITY_BYTES, IDENTITY_HEADER, KEY_PATTERNS, PAYLOAD_PATTERNS, Payload
 from millstream.protocol.records import Compression
 
 # Kafka's default of socket.request.max.bytes.
@@ -58,6 +58,8 @@ UNUSED_IN_MODES = {
     "compression": ("consume", "metadata"),
     "key_pattern": ("consume",),
     "payload_pattern": ("consume",),
+    "payload_file": ("consume",),
+    "headers": ("consume",),
     "rate_limit": ("consume", "metadata"),
     "in_flight": ("consume", "metadata"),
     "records_per_request": ("consume", "metadata"),
@@ -111,6 +113,8 @@ class BenchOptions:
     message_timeout_ms: int = 60_000
     key_pattern: str = "random"
     payload_pattern: str = "random"
+    payload_file: str = ""
+    headers: tuple[str, ...] = ()  # NAME=VALUE
     consumer_group: str = "millstream-bench-consumer"
     disable_auto_commit: bool = False
     consumers: int = 1
@@ -134,6 +138,7 @@ class BenchOptions:
                 if not getattr(self, name) >= least:  # written so that NaN is rejected, too
                     raise BenchError(f"{_option(name)} must be at least {least}")
         self._reject_unused_options()
+        self._check_payload()
         if self.idempotent and self.client == "librdkafka" and self.acks != -1:
             raise BenchError("--idempotent needs --acks all with --client librdkafka")
         if self.client == "raw" and self.mode in ("round-trip", "soak") and self.uses_producer_ids:
@@ -141,15 +146,13 @@ class BenchOptions:
                 f"--mode {self.mode} does not support --compression and --idempotent with the raw client: "
                 "add --client librdkafka, or remove these options"
             )
-        if self.message_size < IDENTITY_BYTES:
-            raise BenchError(f"--message-size must be at least {IDENTITY_BYTES}: each record contains an identifier")
         if self.partitions_per_request > self.partitions:
             raise BenchError("--partitions-per-request must not be greater than --partitions")
         if self.duration_s <= 0:
             raise BenchError("--duration must be greater than 0")
         if not math.isfinite(self.rate_limit):
             raise BenchError("--rate-limit must be a number of records per second, or 0 for no limit")
-        request_bytes = self.message_size * (self.records_per_frame if self.client == "raw" else 1)
+        request_bytes = self.payload.mean_size * (self.records_per_frame if self.client == "raw" else 1)
         if request_bytes > REQUEST_BYTES_MAX:
             raise BenchError(
                 f"each request would have {request_bytes:,} bytes, but brokers accept at most {REQUEST_BYTES_MAX:,} "
@@ -168,8 +171,24 @@ class BenchOptions:
             if self._was_changed(name):
                 raise BenchError(f"{_option(name)} needs --client {other}: {hint}")
 
+    def _check_payload(self) -> None:
+        if self.message_size < IDENTITY_BYTES:
+            raise BenchError(f"--message-size must be at least {IDENTITY_BYTES}: each record contains an identifier")
+        if self.payload_file and self._was_changed("payload_pattern"):
+            raise BenchError("--payload-pattern has no effect with --payload-file: remove one of them")
+        if self.payload.varies and self._was_changed("message_size"):
+            raise BenchError("--message-size has no effect with events or --payload-file: remove it")
+        for header in self.headers:
+            name, separator, _ = header.partition("=")
+            if not separator or name == IDENTITY_HEADER:
+                raise BenchError(f"--header {header}: use the form NAME=VALUE, with any name but {IDENTITY_HEADER}")
+
     def _was_changed(self, name: str) -> bool:
         return bool(getattr(self, name) != self.__dataclass_fields__[name].default)
+
+    @property
+    def payload(self) -> Payload:
+        return Payload(self.message_size, self.payload_pattern, self.key_pattern, self.payload_file, self.headers)
 
     @property
     def codec(self) -> Compression:
@@ -190,7 +209,7 @@ class BenchOptions:
 
 
 def _option(name: str) -> str:
-    return f"--{name.replace('_', '-')}"
+    return "--header" if name == "headers" else f"--{name.replace('_', '-')}"
 
 
 def _one_of(option: str, value: str, allowed: tuple[str, ...]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import deque
 
 from millstream.broker.bench.cluster import Connect
-from millstream.broker.bench.produce_frames import ProduceFrame
+from millstream.broker.bench.produce_frames import FramesInTurn, ProduceFrame
 from millstream.broker.client.connection import Address, open_socket
 
 _CONNECT_TIMEOUT_S = 10.0
@@ -26,7 +26,7 @@ class ProduceConnection:
         connection_id: int,
         address: Address,
         partitions: list[int],
-        frame: ProduceFrame,
+        frame: ProduceFrame | FramesInTurn,
         producer_id: int = -1,
         *,
         connect: Connect = open_socket,

@@ -74,7 +74,7 @@ class ProduceFrame:
         self._crc_at = first + _CRC_AT
         self._checked = memoryview(self.buffer)[first + _CHECKED_FROM : first + len(batch.data)]
         # `patch` changes these bytes of the first batch, and then copies them to the other batches.
-        length = self._stamp_at + IDENTITY_BYTES - self._crc_at
+        length = self._stamp_at + (4 if self._uses_sequence else IDENTITY_BYTES) - self._crc_at
         self._stamped = memoryview(self.buffer)[self._crc_at : self._crc_at + length]
         self._copies = [
             memoryview(self.buffer)[position + _CRC_AT : position + _CRC_AT + length] for position in positions[1:]
@@ -99,6 +99,25 @@ class ProduceFrame:
             stamped = self._stamped
             for copy in self._copies:
                 copy[:] = stamped
+
+
+class FramesInTurn:
+    """Several frames with different records for one connection. It is used like a single frame."""
+
+    __slots__ = ("_frames", "buffer", "size_bytes")
+
+    def __init__(self, frames: list[ProduceFrame]) -> None:
+        self._frames = frames
+        self.buffer, self.size_bytes = frames[0].buffer, frames[0].size_bytes
+
+    def begin_producer(self, producer_id: int, producer_epoch: int, first_sequence: int) -> None:
+        for each in self._frames:
+            each.begin_producer(producer_id, producer_epoch, first_sequence)
+
+    def patch(self, sequence: int, sent_at_ns: int) -> None:
+        chosen = self._frames[sequence % len(self._frames)]
+        chosen.patch(sequence, sent_at_ns)
+        self.buffer, self.size_bytes = chosen.buffer, chosen.size_bytes
 
 
 class ProduceResponseFormat:

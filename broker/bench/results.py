@@ -149,7 +149,8 @@ class BenchResult:
         for name, value in self.latency_us.items():
             row[f"latency_{name}_us"] = value
             row[f"latency_{name}_ms"] = f"{value / 1000:.3f}"
-        for name in ("message_size", "concurrency", "compression", "client", "acks", "in_flight", "rate_limit"):
+        row["message_size"] = self.options.payload.mean_size
+        for name in ("concurrency", "compression", "client", "acks", "in_flight", "rate_limit"):
             row[name] = getattr(self.options, name)
         for name in ("partitions_per_request", "records_per_request"):
             row[name] = getattr(self.options, name)

@@ -11,6 +11,8 @@ import json
 from dataclasses import dataclass, field
 from typing import Any
 
+from millstream.broker.bench.payload import Payload
+
 
 @dataclass(kw_only=True)
 class ConnectionPlan:
@@ -39,11 +41,10 @@ class WorkerSpec:
     request_limit: int  # 0: no limit; for librdkafka-consume, the number of records
     acks: int
     request_timeout_ms: int
-    message_size: int
+    payload: Payload
+    concurrency: int  # connections of all workers
     records_per_request: int
     compression: str
-    payload_pattern: str
-    key_pattern: str
     seed: int
     fetch_bytes_max: int = 8 << 20
     fetch_wait_max_ms: int = 500
@@ -64,4 +65,5 @@ class WorkerSpec:
             )
             for plan in fields["plans"]
         ]
+        fields["payload"] = Payload(**{**fields["payload"], "headers": tuple(fields["payload"]["headers"])})
         return cls(**fields)

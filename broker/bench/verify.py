@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
-from millstream.broker.bench.payload import IDENTITY, IDENTITY_BYTES
+from millstream.broker.bench.payload import IdentityReader, identity_of
 from millstream.broker.bench.read_back import ReadBack
 from millstream.broker.client.client import Client
 from millstream.protocol import KafkaError
@@ -26,6 +26,7 @@ from millstream.protocol.records import BatchHeader, read_records, verify_crc
 
 # How long to wait for missing records before they count as lost.
 MISSING_WAIT_S = 5.0
+_NOBODY = (-1, 0, 0)  # for a record without an identity
 
 
 @dataclass(slots=True)
@@ -128,8 +129,7 @@ class PartitionCheck:
                 self._by_producer[producer_id] = sender, first_sequence
             if not account.producers:
                 self._by_connection[account.connection_id] = sender
-        self._identity_at = -1
-        self._length = -1
+        self._identities = IdentityReader()
 
     def take(self, buffer: memoryview, position: int, header: BatchHeader) -> None:
         try:
@@ -146,7 +146,8 @@ class PartitionCheck:
             sender, first_sequence = found if found else (None, 0)
             sequence = first_sequence + header.base_sequence // self.records_per_batch
         else:
-            connection_id, sequence = self._identity(buffer, position, header)
+            identity = self._identities.read(buffer, position, position + header.size_bytes)
+            connection_id, sequence, _ = identity or _NOBODY
             sender = self._by_connection.get(connection_id)
         if sender is None or sequence >= len(sender.seen):
             self.result.foreign += header.record_count
@@ -158,31 +159,12 @@ class PartitionCheck:
 
     def _take_records(self, buffer: memoryview, position: int, header: BatchHeader) -> None:
         for record in read_records(buffer, position, header, decompressed_bytes_max=1 << 30):
-            value = record.value or b""
-            connection_id, sequence, _ = IDENTITY.unpack_from(value) if len(value) >= IDENTITY_BYTES else (-1, 0, 0)
+            connection_id, sequence, _ = identity_of(record.value, record.headers) or _NOBODY
             sender = self._clients.get(connection_id)
             if sender is None or sequence >= len(sender.seen):
                 self.result.foreign += 1
             else:
                 self._count(sender, sequence, 1, record.offset)
-
-    def _identity(self, buffer: memoryview, position: int, header: BatchHeader) -> tuple[int, int]:
-        """The connection id and request number of a batch.
-
-        Their position is the same in all batches of equal length, so only the first of these is decoded.
-        """
-        if header.batch_length != self._length or header.attributes & 7:
-            records = read_records(buffer, position, header, decompressed_bytes_max=1 << 30)
-            value = (records[0].value if records else None) or b""
-            if len(value) < IDENTITY_BYTES:
-                return -1, 0
-            if not header.attributes & 7:
-                batch = bytes(buffer[position : position + header.size_bytes])
-                self._identity_at, self._length = batch.find(value), header.batch_length
-            connection_id, sequence, _ = IDENTITY.unpack_from(value)
-        else:
-            connection_id, sequence, _ = IDENTITY.unpack_from(buffer, position + self._identity_at)
-        return connection_id, sequence
 
     def _count(self, sender: _Sender, sequence: int, count: int, offset: int) -> None:
         result = self.result

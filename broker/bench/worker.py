@@ -11,6 +11,7 @@ import os
 import signal
 import sys
 import time
+from statistics import fmean
 from typing import Protocol
 
 from millstream.broker.bench.cluster import connector
@@ -19,7 +20,7 @@ from millstream.broker.bench.fetch_frames import FetchFrame
 from millstream.broker.bench.histogram import count_latencies
 from millstream.broker.bench.payload import PreparedBatch
 from millstream.broker.bench.produce_connection import ProduceConnection
-from millstream.broker.bench.produce_frames import ProduceFrame, ProduceResponseFormat
+from millstream.broker.bench.produce_frames import FramesInTurn, ProduceFrame, ProduceResponseFormat
 from millstream.broker.bench.produce_loop import ProduceLoop
 from millstream.broker.bench.reconnect import LeaderWatch, Reconnector
 from millstream.broker.bench.spec import ConnectionPlan, WorkerSpec
@@ -136,7 +137,9 @@ class _Producer:
         self.spec = spec
         self._connect = connector(spec.command_config)
         now_ms = time.time_ns() // 1_000_000
-        connections = [self._connection(plan, now_ms) for plan in spec.plans]
+        batches = [self._batches(plan, now_ms) for plan in spec.plans]
+        connections = [self._connection(plan, own) for plan, own in zip(spec.plans, batches, strict=True)]
+        self._mean_value_bytes = fmean([each.value_bytes / each.record_count for own in batches for each in own])
         partitions_per_request = len(spec.plans[0].partitions)
         self._records_per_frame = partitions_per_request * spec.records_per_request
         self._reporter = reporter
@@ -155,27 +158,40 @@ class _Producer:
             on_tick=self._on_tick,
         )
 
-    def _connection(self, plan: ConnectionPlan, now_ms: int) -> ProduceConnection:
+    def _batches(self, plan: ConnectionPlan, now_ms: int) -> list[PreparedBatch]:
+        """What a connection sends in turn. Together, all connections send every event or line."""
+        spec, payload = self.spec, self.spec.payload
+        seeds = [spec.seed + plan.connection_id]
+        if payload.varies:
+            rounds = -(-payload.distinct_count // (spec.records_per_request * spec.concurrency))
+            seeds = [turn * spec.concurrency + (plan.connection_id & 0xFFFF) for turn in range(rounds)]
+        return [
+            PreparedBatch(
+                payload,
+                record_count=spec.records_per_request,
+                compression=Compression[spec.compression.upper()],
+                now_ms=now_ms,
+                seed=seed,
+                producer_id=plan.producer_id,
+                producer_epoch=plan.producer_epoch,
+            )
+            for seed in seeds
+        ]
+
+    def _connection(self, plan: ConnectionPlan, batches: list[PreparedBatch]) -> ProduceConnection:
         spec = self.spec
-        batch = PreparedBatch(
-            record_count=spec.records_per_request,
-            message_size=spec.message_size,
-            payload_pattern=spec.payload_pattern,
-            key_pattern=spec.key_pattern,
-            compression=Compression[spec.compression.upper()],
-            now_ms=now_ms,
-            seed=spec.seed + plan.connection_id,
-            producer_id=plan.producer_id,
-            producer_epoch=plan.producer_epoch,
-        )
-        frame = ProduceFrame(
-            batch,
-            connection_id=plan.connection_id,
-            topic=spec.topic,
-            partitions=plan.partitions,
-            acks=spec.acks,
-            timeout_ms=spec.request_timeout_ms,
-        )
+        frames = [
+            ProduceFrame(
+                batch,
+                connection_id=plan.connection_id,
+                topic=spec.topic,
+                partitions=plan.partitions,
+                acks=spec.acks,
+                timeout_ms=spec.request_timeout_ms,
+            )
+            for batch in batches
+        ]
+        frame = frames[0] if len(frames) == 1 else FramesInTurn(frames)
         address = (plan.host, plan.port)
         return ProduceConnection(
             plan.connection_id, address, plan.partitions, frame, plan.producer_id, connect=self._connect
@@ -184,7 +200,7 @@ class _Producer:
     def _on_tick(self, tally: Tally) -> None:
         tally.done = len(tally.latencies_us)
         tally.records = tally.done * self._records_per_frame
-        tally.bytes = tally.records * self.spec.message_size
+        tally.bytes = round(tally.records * self._mean_value_bytes)
         self._reporter.report(tally)
 
     def run(self, window: Window) -> dict[str, object]:

@@ -35,7 +35,7 @@ def _create_partitions(server: UnderTest, count: int) -> None:
     for number in range(count // per_topic):
         options = BenchOptions(
             bootstrap_servers=server.bootstrap, topic=f"bench-{number}", partitions=per_topic, concurrency=8,
-            partitions_per_request=per_topic // 8, message_size=100, message_count=per_topic, acks=1,
+            partitions_per_request=per_topic // 8, payload_pattern="events", message_count=per_topic, acks=1,
             duration_s=_FILL_TIMEOUT_S, request_timeout_ms=120_000,
         )  # fmt: skip
         done = run_benchmark(options, SilentObserver())

@@ -28,6 +28,7 @@ from laboratory.warm_up import (
     warm_up_by_time,
 )
 from millstream.broker.bench.cluster import BenchError, new_client
+from millstream.broker.bench.events import EVENT_BYTES
 from millstream.broker.bench.load import Second
 from millstream.broker.bench.options import BenchOptions
 from millstream.broker.bench.results import SilentObserver
@@ -37,7 +38,13 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError, ProtocolError
 
-_FETCH_FILL: dict[str, Any] = {"concurrency": 4, "records_per_request": 1000, "in_flight": 2, "acks": 1}
+_FETCH_FILL: dict[str, Any] = {
+    "concurrency": 4,
+    "records_per_request": 1000,
+    "in_flight": 2,
+    "acks": 1,
+    "payload_pattern": "events",
+}
 _FILL_TIMEOUT_S = 600.0
 # The median counts.
 _LOGIN_REPEATS = 5
@@ -154,7 +161,7 @@ def _measure_fetch(scenario: Scenario, server: UnderTest, side: str, quick: bool
     Scenarios on the same broker that need the same number of records share the topic.
     """
     read = options_of(scenario, server, quick=quick)
-    count = (scenario.prepared_bytes // (_QUICK_SHARE if quick else 1)) // read.message_size
+    count = (scenario.prepared_bytes // (_QUICK_SHARE if quick else 1)) // EVENT_BYTES
     read = dataclasses.replace(read, topic=f"filled-{count}", message_count=count)
     with closing(new_client(server.bootstrap)) as client:
         is_filled = _has_topic(client, read.topic)
@@ -192,8 +199,8 @@ class _Background(SilentObserver):
         self.faults = 0
         self.records_per_s = 0.0
         self._options = BenchOptions(
-            bootstrap_servers=server.bootstrap, topic="background", concurrency=64, partitions=8, message_size=256,
-            rate_limit=rate, warmup_s=0.0, duration_s=_BACKGROUND_S, acks=1,
+            bootstrap_servers=server.bootstrap, topic="background", concurrency=64, partitions=8,
+            payload_pattern="events", rate_limit=rate, warmup_s=0.0, duration_s=_BACKGROUND_S, acks=1,
         )  # fmt: skip
         self._failure: BenchError | None = None
         self._running, self._stopping = threading.Event(), threading.Event()

@@ -190,7 +190,7 @@ def table(number: int, stored: Mapping[str, Any]) -> str:
         if scenario.number != number:
             continue
         found = stored["scenarios"].get(scenario.name)
-        cells = [f"`{scenario.name}`: {scenario.title}"]
+        cells = [f"`{scenario.name}`: {(found or {}).get('title', scenario.title)}"]
         if found is None:
             cells += ["" for _ in sides] + ["not measured yet"]
         else:

@@ -94,6 +94,7 @@ def _merge(earlier: Mapping[str, Any], entry: Mapping[str, Any]) -> dict[str, An
     rounds = {(found["ours"], found["peer"]): found["rounds"] for found in earlier["ratios"]}
     before: Mapping[str, Any] = earlier["sides"]
     return {
+        "title": entry["title"],
         "about": {**entry["about"], "rounds": earlier["about"]["rounds"] + entry["about"]["rounds"]},
         "failures": earlier["failures"] + entry["failures"],
         "faults": earlier["faults"] + entry["faults"],
@@ -107,6 +108,7 @@ def _merge(earlier: Mapping[str, Any], entry: Mapping[str, Any]) -> dict[str, An
 
 def _entry(outcome: Outcome, about: Mapping[str, Any]) -> dict[str, Any]:
     return {
+        "title": outcome.scenario.title,  # the page describes the load that was measured, also if it has changed since
         "about": dict(about),
         "failures": outcome.failures,
         "faults": outcome.faults,

@@ -11,6 +11,8 @@ GIBIBYTE = 1 << 30
 # In addition, warm_up.py runs a produce load until its rate no longer increases.
 _WARM = {"warmup_s": 2.0, "duration_s": 10.0}
 _QUICK = {"warmup_s": 1.0, "duration_s": 3.0}
+# A UUID as the key, about 100 to 600 bytes of JSON, and two headers. Only scenarios about a size send other records.
+_EVENTS = {"payload_pattern": "events"}
 _DURABLE = Bar("commit", "kafka-durable", 8.0, 15.0)
 
 
@@ -19,7 +21,7 @@ def _produce(name: str, title: str, options: dict[str, Any], *bars: Bar, number:
         name=name,
         number=number,
         title=title,
-        options={"message_size": 256, **_WARM, **options},
+        options={**({} if "message_size" in options else _EVENTS), **_WARM, **options},
         quick=_QUICK,
         bars=bars,
         **{"importance": 1, "metric": "records_per_s", **more},
@@ -28,18 +30,26 @@ def _produce(name: str, title: str, options: dict[str, Any], *bars: Bar, number:
 
 def _single() -> list[Scenario]:
     as_shipped, sixteen = Bar("commit", "kafka", 0.7, 1.1), Bar("commit", "kafka", 1.0, 1.7)
-    one = {"concurrency": 128}
+    one = {"concurrency": 128, "message_size": 256}
     many = {"concurrency": 128, "partitions": 16, "partitions_per_request": 16}
     title = "128 connections, one 256 B record, acks={}"
-    wide = "128 connections, 16 partitions per request with one 256 B record each, acks={}"
+    wide = "128 connections, 16 partitions per request with one event each, acks={}"
     return [
         _produce("single-acks1", title.format(1), {**one, "acks": 1}, _DURABLE, as_shipped, shares="single"),
         _produce("single-acksall", title.format("all"), {**one, "acks": -1}, _DURABLE, as_shipped, shares="single"),
+        _produce(
+            "events-single",
+            "128 connections, one event, acks=1",
+            {"concurrency": 128, "acks": 1},
+            Bar("commit", "kafka", 0.8, 1.2),
+            Bar("os", "kafka", 0.8, 1.2),
+            shares="single",
+        ),
         _produce("wide-acks1", wide.format(1), {**many, "acks": 1}, _DURABLE, sixteen, shares="wide"),
         _produce("wide-acksall", wide.format("all"), {**many, "acks": -1}, _DURABLE, sixteen, shares="wide"),
         _produce(
             "one-connection",
-            "one connection, one 256 B record, one in flight",
+            "one connection, one event, one in flight",
             {"concurrency": 1, "acks": 1},
             Bar("commit", "kafka-durable", 1.0, 1.0),
             Bar("os", "kafka", 1.0, 1.0),
@@ -50,8 +60,8 @@ def _single() -> list[Scenario]:
 
 
 def _cluster() -> list[Scenario]:
-    title = "three nodes, RF 3: 128 connections, one 256 B record, acks={}"
-    wide = "three nodes, RF 3: 128 connections, 16 partitions per request with one 256 B record each, acks={}"
+    title = "three nodes, RF 3: 128 connections, one event, acks={}"
+    wide = "three nodes, RF 3: 128 connections, 16 partitions per request with one event each, acks={}"
     options = {"concurrency": 128, "replication_factor": 3}
     # All partitions of a request must have the same leader, so each of the three nodes must lead at least 16.
     many = {**options, "partitions": 60, "partitions_per_request": 16}
@@ -99,17 +109,37 @@ def _bulk() -> list[Scenario]:
     fifty: dict[str, Any] = {
         "concurrency": 50,
         "partitions": 50,
-        "message_size": 250,
         "records_per_request": 100,
         "acks": -1,
     }
-    fifty |= {"payload_pattern": "text", "message_count": 1_000_000, "duration_s": 120.0}
+    fifty |= {**_EVENTS, "message_count": 1_000_000, "duration_s": 120.0}
+    eight = {"partitions": 8, "partitions_per_request": 8}
+    batches: list[tuple[str, str, dict[str, Any]]] = [
+        ("plain", "8 partitions × 40 events per request", {**eight, "records_per_request": 40}),
+        (
+            "lz4",
+            "8 partitions × 50 events per request, lz4",
+            {**eight, "records_per_request": 50, "compression": "lz4"},
+        ),
+        ("zstd", "1,000 events per request, zstd", {"records_per_request": 1000, "compression": "zstd"}),
+    ]
     return [
+        *(
+            _produce(
+                f"events-{name}",
+                f"32 connections, {title}, acks=1",
+                {"concurrency": 32, "acks": 1, **options},
+                Bar("os", "kafka", 0.8, 1.2),
+                number=4,
+                sides=("commit", "os", "kafka"),
+            )
+            for name, title, options in batches
+        ),
         *(
             Scenario(
                 name=f"fifty-producers-{codec}",
                 number=4,
-                title=f"50 producers × 50 partitions, 1,000,000 records of 250 B, {codec}, idempotent, acks=all",
+                title=f"50 producers × 50 partitions, 1,000,000 events, {codec}, idempotent, acks=all",
                 metric="records_per_s",
                 options={**fifty, "compression": codec},
                 sides=("commit", "os", "kafka"),
@@ -130,7 +160,7 @@ def _reading() -> list[Scenario]:
             title=title,
             metric="bytes_per_s",
             kind="fetch",
-            options={"mode": "consume", "partitions": 4, "message_size": 256, "duration_s": 120.0, **options},
+            options={"mode": "consume", "partitions": 4, "duration_s": 120.0, **options},
             quick={},
             prepared_bytes=prepared,
             sides=("commit", "os", "kafka"),
@@ -140,9 +170,9 @@ def _reading() -> list[Scenario]:
         )
 
     return [
-        fetch("fetch-one-consumer", "2 GB read by one consumer", 2 * GIBIBYTE, importance=1, consumers=1),
-        fetch("fetch-four-consumers", "2 GB read by four consumers", 2 * GIBIBYTE, consumers=4),
-        fetch("fan-out-ten", "200 MB read by each of ten consumers", GIBIBYTE // 5, consumers=10, fan_out=True),
+        fetch("fetch-one-consumer", "2 GB of events read by one consumer", 2 * GIBIBYTE, importance=1, consumers=1),
+        fetch("fetch-four-consumers", "2 GB of events read by four consumers", 2 * GIBIBYTE, consumers=4),
+        fetch("fan-out-ten", "200 MB of events for each of ten consumers", GIBIBYTE // 5, consumers=10, fan_out=True),
         fetch(
             "catch-up-ten", "the same with responses of 50 MB", GIBIBYTE // 5,
             consumers=10, fan_out=True, fetch_bytes_max=50 << 20,
@@ -150,10 +180,10 @@ def _reading() -> list[Scenario]:
         Scenario(
             name="tail-hundred",
             number=5,
-            title="100 consumers at the ends of 100 partitions, 5,000 records/s: producer to consumer, p99",
+            title="100 consumers at the ends of 100 partitions, 5,000 events/s: producer to consumer, p99",
             metric="p99_us",
             options={
-                "mode": "round-trip", "concurrency": 100, "partitions": 100, "consumers": 100, "message_size": 256,
+                "mode": "round-trip", "concurrency": 100, "partitions": 100, "consumers": 100, **_EVENTS,
                 "rate_limit": 5000.0, "acks": 1, "warmup_s": 20.0, "duration_s": 10.0,
             },
             quick={"warmup_s": 15.0, "duration_s": 5.0},
@@ -164,13 +194,13 @@ def _reading() -> list[Scenario]:
 
 
 def _publishing() -> list[Scenario]:
-    rdkafka = {"client": "librdkafka", "message_size": 256, "compression": "lz4", "acks": -1, "idempotent": True}
+    rdkafka = {"client": "librdkafka", **_EVENTS, "compression": "lz4", "acks": -1, "idempotent": True}
     bar = Bar("commit", "kafka", 1.0, 1.5)
     return [
         Scenario(
             name="awaited-1000",
             number=6,
-            title="1,000 records, each awaited before the next, librdkafka, lz4, idempotent, linger 0",
+            title="1,000 events, each awaited before the next, librdkafka, lz4, idempotent, linger 0",
             metric="elapsed_s",
             options={**rdkafka, "concurrency": 1, "message_count": 1000, "duration_s": 60.0},
             sides=("commit", "os", "kafka"),
@@ -179,7 +209,7 @@ def _publishing() -> list[Scenario]:
         Scenario(
             name="at-once-100",
             number=6,
-            title="100 records at once, librdkafka, lz4, idempotent, linger 0",
+            title="100 events at once, librdkafka, lz4, idempotent, linger 0",
             metric="elapsed_s",
             options={**rdkafka, "concurrency": 100, "message_count": 100, "duration_s": 60.0},
             sides=("commit", "os", "kafka"),
@@ -188,10 +218,10 @@ def _publishing() -> list[Scenario]:
         Scenario(
             name="steady-5000",
             number=6,
-            title="5,000 records/s, 8 consumers of a group, librdkafka: producer to consumer, p99",
+            title="5,000 events/s, 8 consumers of a group, librdkafka: producer to consumer, p99",
             metric="p99_us",
             options={
-                "mode": "round-trip", "client": "librdkafka", "message_size": 500, "partitions": 8, "consumers": 8,
+                "mode": "round-trip", "client": "librdkafka", **_EVENTS, "partitions": 8, "consumers": 8,
                 "concurrency": 1000, "rate_limit": 5000.0, "acks": -1, "warmup_s": 20.0, "duration_s": 300.0,
                 "compression": "lz4", "linger_ms": 5,
             },
@@ -203,7 +233,7 @@ def _publishing() -> list[Scenario]:
 
 
 def _topics() -> list[Scenario]:
-    options = {"mode": "metadata", "metadata_step": "auto-create", "message_size": 256, "duration_s": 120.0}
+    options = {"mode": "metadata", "metadata_step": "auto-create", **_EVENTS, "duration_s": 120.0}
     return [
         Scenario(
             name="auto-create-10",
@@ -218,7 +248,7 @@ def _topics() -> list[Scenario]:
         Scenario(
             name="auto-create-128",
             number=7,
-            title="128 clients that each auto-create a topic, with 10,000 records/s in the background",
+            title="128 clients that each auto-create a topic, with 10,000 events/s in the background",
             metric="elapsed_s",
             options={**options, "concurrency": 128, "message_count": 128},
             background_rate=10_000.0,
@@ -268,7 +298,7 @@ def _life() -> list[Scenario]:
             title="three nodes, RF 3, kill -9 of the leader: the longest time without an acknowledgement, acks=all",
             metric="gap_s",
             kind="failover",
-            options={"concurrency": 16, "replication_factor": 3, "message_size": 256, "acks": -1, "duration_s": 600.0},
+            options={"concurrency": 16, "replication_factor": 3, **_EVENTS, "acks": -1, "duration_s": 600.0},
             kills=5,
             quick={},
             sides=("commit", "kafka"),
@@ -313,7 +343,7 @@ def _growth() -> list[Scenario]:
 
 
 def _transactions() -> list[Scenario]:
-    rdkafka = {"client": "librdkafka", "message_size": 256, "acks": -1, "idempotent": True, "duration_s": 10.0}
+    rdkafka = {"client": "librdkafka", **_EVENTS, "acks": -1, "idempotent": True, "duration_s": 10.0}
     common: dict[str, Any] = {
         "number": 10,
         "sides": ("commit", "os", "kafka"),
@@ -341,7 +371,7 @@ def _transactions() -> list[Scenario]:
             kind="read-committed",
             options={
                 "mode": "consume", "read_committed": True, "partitions": 8, "consumers": 10, "fan_out": True,
-                "message_size": 256, "duration_s": 120.0,
+                "duration_s": 120.0,
             },
             transactions_before=4000,
             aborted_percent=aborted_percent,
@@ -350,19 +380,23 @@ def _transactions() -> list[Scenario]:
         )  # fmt: skip
 
     return [
-        produce("transactions-1", 1, "transactions of 100 records, one partition, librdkafka"),
-        produce("transactions-16", 16, "transactions of 100 records over 16 partitions, librdkafka"),
+        produce("transactions-1", 1, "transactions of 100 events, one partition, librdkafka"),
+        produce("transactions-16", 16, "transactions of 100 events over 16 partitions, librdkafka"),
         Scenario(
             name="exactly-once-copy",
-            title="consume 100 records, transform, produce and commit the offsets in a transaction, librdkafka",
+            title="consume 100 events, transform, produce and commit the offsets in a transaction, librdkafka",
             metric="transactions_per_s",
             kind="copy",
-            options={**rdkafka, "message_size": 100},
+            options=rdkafka,
             quick={"duration_s": 5.0},
             shares="transactions",
             **common,
         ),
-        read("read-committed", "100 MB in 4,000 transactions, read by each of ten consumers with read_committed", 0),
+        read(
+            "read-committed",
+            "100 MB of events in 4,000 transactions, read by each of ten consumers with read_committed",
+            0,
+        ),
         read("read-committed-aborted", "the same, but half of the transactions were aborted", 50),
     ]
 
@@ -372,12 +406,12 @@ def _secured() -> list[Scenario]:
     common: dict[str, Any] = {"number": 11, "sides": ("commit", "os", "kafka"), "importance": 2}
     tls = {**common, "protocol": "SSL", "shares": "tls"}
     bulk = {"concurrency": 4, "partitions": 4, "partitions_per_request": 4, "records_per_request": 1000, "acks": 1}
-    read = {"mode": "consume", "partitions": 4, "message_size": 256, "duration_s": 120.0, "consumers": 4}
+    read = {"mode": "consume", "partitions": 4, "duration_s": 120.0, "consumers": 4}
     as_shipped = (Bar("os", "kafka", 0.8, 1.2),)
     return [
         _produce(
             "tls-single",
-            "128 connections with TLS, one 256 B record, acks=1",
+            "128 connections with TLS, one event, acks=1",
             {"concurrency": 128, "acks": 1},
             Bar("commit", "kafka", 0.8, 1.2),
             *as_shipped,
@@ -385,16 +419,16 @@ def _secured() -> list[Scenario]:
         ),
         Scenario(
             name="tls-bulk",
-            title="4 connections with TLS, 1 MB requests: 4 partitions × 1,000 records × 256 B",
+            title="4 connections with TLS, 1.4 MB requests: 4 partitions × 1,000 events",
             metric="bytes_per_s",
-            options={**bulk, "message_size": 256, **_WARM},
+            options={**bulk, **_EVENTS, **_WARM},
             quick=_QUICK,
             bars=as_shipped,
             **tls,
         ),
         Scenario(
             name="tls-fetch",
-            title="1 GB read by four consumers with TLS",
+            title="1 GB of events read by four consumers with TLS",
             metric="bytes_per_s",
             kind="fetch",
             options=read,
@@ -404,7 +438,7 @@ def _secured() -> list[Scenario]:
         ),
         Scenario(
             name="scram-logins",
-            title="1,000 clients that log in with SCRAM at once, with 5,000 records/s in the background",
+            title="1,000 clients that log in with SCRAM at once, with 5,000 events/s in the background",
             metric="elapsed_s",
             kind="logins",
             logins=1000,
@@ -434,7 +468,7 @@ def _cores() -> list[Scenario]:
     return [
         _produce(
             "cores-single",
-            "128 connections over 16 partitions, one 256 B record, acks=1",
+            "128 connections over 16 partitions, one event, acks=1",
             {"concurrency": 128, "partitions": 16, "acks": 1},
             two,
             shipped,
@@ -442,7 +476,7 @@ def _cores() -> list[Scenario]:
         ),
         _produce(
             "cores-wide",
-            "128 connections, 16 of 40 partitions per request with one 256 B record each, acks=1",
+            "128 connections, 16 of 40 partitions per request with one event each, acks=1",
             wide,
             two,
             shipped,
@@ -450,7 +484,7 @@ def _cores() -> list[Scenario]:
         ),
         _produce(
             "cores-1mb",
-            "4 connections, 1 MB requests: 4 partitions × 1,000 records × 256 B, acks=1",
+            "4 connections, 1.4 MB requests: 4 partitions × 1,000 events, acks=1",
             bulk,
             large,
             durable,

@@ -12,6 +12,7 @@ from struct import Struct
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 from millstream.broker.bench.cluster import BenchError
+from millstream.broker.bench.events import make_event
 
 RECORDS_PER_TRANSACTION = 100
 # The first bytes of each value: the number of the record.
@@ -33,14 +34,14 @@ def _producer(bootstrap: str, name: str) -> Producer:
 
 
 class Writer:
-    """A producer that writes numbered records to `partitions` in turn. `committed` has those that must be readable."""
+    """A producer that writes numbered events to `partitions` in turn. `committed` has those that must be readable."""
 
-    def __init__(self, bootstrap: str, topic: str, partitions: Sequence[int], message_size: int) -> None:
+    def __init__(self, bootstrap: str, topic: str, partitions: Sequence[int]) -> None:
         self.committed: Numbers = {partition: [] for partition in partitions}
         self._producer = _producer(bootstrap, topic)
         self._topic = topic
         self._partitions = partitions
-        self._padding = bytes(message_size - _NUMBER.size)
+        self._events = [make_event(number) for number in range(RECORDS_PER_TRANSACTION)]
         self._numbers = count()
 
     def run_transaction(self, *, is_committed: bool = True) -> None:
@@ -49,8 +50,8 @@ class Writer:
             for place in range(RECORDS_PER_TRANSACTION)
         ]
         self._producer.begin_transaction()
-        for number, partition in written:
-            self._producer.produce(self._topic, _NUMBER.pack(number) + self._padding, partition=partition)
+        for (number, partition), (key, value, headers) in zip(written, self._events, strict=True):
+            self._producer.produce(self._topic, _NUMBER.pack(number) + value, key, partition, headers=headers)
         if not is_committed:
             self._producer.flush()  # librdkafka does not send what is still queued at an abort
             self._producer.abort_transaction()
@@ -84,7 +85,8 @@ class Copier:
         self._producer.begin_transaction()
         for message in messages:
             _, offset, value = content_of(message)
-            self._producer.produce(self._target, _NUMBER.pack(offset) + value[_NUMBER.size :], partition=0)
+            copy = _NUMBER.pack(offset) + value[_NUMBER.size :]
+            self._producer.produce(self._target, copy, message.key(), 0, headers=message.headers() or [])
         positions = self._consumer.position(self._consumer.assignment())
         self._producer.send_offsets_to_transaction(positions, self._consumer.consumer_group_metadata())
         self._producer.commit_transaction()

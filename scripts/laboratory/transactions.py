@@ -38,7 +38,7 @@ _FILL_TIMEOUT_S = 300.0
 def measure_transactions(scenario: Scenario, server: UnderTest, side: str, quick: bool) -> Measurement:
     options = options_of(scenario, server, quick=quick)
     _create_topic(options)
-    writer = Writer(server.bootstrap, options.topic, range(options.partitions), options.message_size)
+    writer = Writer(server.bootstrap, options.topic, range(options.partitions))
     figures = _measure(writer.run_transaction, options.duration_s, side)
     faults = count_faults(server.bootstrap, options.topic, writer.committed)
     return Measurement(side=side, figures={**figures, "resident_mb": server.resident_mb()}, faults=faults)
@@ -48,7 +48,7 @@ def measure_copy(scenario: Scenario, server: UnderTest, side: str, quick: bool) 
     """Consume, transform and produce, with the offsets in the transaction."""
     options = options_of(scenario, server, quick=quick)
     fill = BenchOptions(
-        bootstrap_servers=server.bootstrap, topic=_SOURCE, message_size=options.message_size, concurrency=4,
+        bootstrap_servers=server.bootstrap, topic=_SOURCE, payload_pattern="events", concurrency=4,
         records_per_request=1000, message_count=_SOURCE_RECORDS, duration_s=_FILL_TIMEOUT_S,
     )  # fmt: skip
     faults = measurement_of(side, run_benchmark(fill, SilentObserver()), server).faults
@@ -64,10 +64,7 @@ def measure_read_committed(scenario: Scenario, server: UnderTest, side: str, qui
     """Each partition was written by a producer of its own. Aborted records are sent to consumers, too, and count."""
     options = options_of(scenario, server, quick=quick)
     _create_topic(options)
-    writers = [
-        Writer(server.bootstrap, options.topic, [partition], options.message_size)
-        for partition in range(options.partitions)
-    ]
+    writers = [Writer(server.bootstrap, options.topic, [partition]) for partition in range(options.partitions)]
 
     def fill(writer: Writer) -> None:
         for number in range(scenario.transactions_before // len(writers)):

@@ -11,7 +11,7 @@ from laboratory.transactional_clients import RECORDS_PER_TRANSACTION, Copier, Wr
 
 def test_only_committed_records_are_expected(broker: BrokerProcess) -> None:
     create_topic(broker.bootstrap, "written", 2)
-    writer = Writer(broker.bootstrap, "written", [0, 1], 100)
+    writer = Writer(broker.bootstrap, "written", [0, 1])
     for is_committed in (True, False, True):
         writer.run_transaction(is_committed=is_committed)
     expected = writer.committed

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.bench.payload import IDENTITY, PreparedBatch
+from millstream.broker.bench.payload import IDENTITY, Payload, PreparedBatch
 from millstream.broker.bench.produce_frames import PRODUCE_VERSION, ProduceFrame, ProduceResponseFormat
 from millstream.protocol import ErrorCode, decode, encode
 from millstream.protocol.headers import decode_request_header, response_header
@@ -17,12 +17,10 @@ from millstream.protocol.messages.produce import (
 from millstream.protocol.records import Compression, read_batch_header, read_records, verify_crc
 
 
-def prepared_batch(**changes: object) -> PreparedBatch:
+def prepared_batch(message_size: int = 64, payload_pattern: str = "random", **changes: object) -> PreparedBatch:
     fields: dict[str, object] = {
         "record_count": 1,
-        "message_size": 64,
-        "payload_pattern": "random",
-        "key_pattern": "random",
+        "payload": Payload(message_size, payload_pattern),
         "compression": Compression.NONE,
         "now_ms": 1_700_000_000_000,
         "seed": 7,
