@@ -50,7 +50,7 @@ Known limitations:
 """
 
 from millstream.wal.atomic_file import read_atomic, read_checked, write_atomically, write_checked
-from millstream.wal.directory import make_directory_durably
+from millstream.wal.directory import SPARE_SUFFIX, make_directory_durably
 from millstream.wal.dump import DumpedEntry, DumpProblem, dump, read_committed
 from millstream.wal.entry_format import Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
@@ -60,6 +60,7 @@ from millstream.wal.limits import PROFILES, JournalLimits
 
 __all__ = [
     "PROFILES",
+    "SPARE_SUFFIX",
     "Buffer",
     "CorruptionError",
     "DumpProblem",

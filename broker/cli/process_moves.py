@@ -1,6 +1,9 @@
 """Moves partitions between the processes of `millstream serve --processes N`. Its supervisor starts this program.
 
 It ends with status 0 when all partitions are where they belong, and is started again otherwise.
+
+All processes share one disk, and a partition is on it twice while it moves. So only those move at a time that leave the
+disk less than nearly full. If clients take that space meanwhile, the moves are cancelled.
 """
 
 from __future__ import annotations
@@ -8,7 +11,8 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from millstream.broker.cli.app import exit_code_of
@@ -20,10 +24,13 @@ from millstream.broker.client.client import Bootstrap, Client, TopicPartition
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.moves import Move
 from millstream.broker.client.partition_plans import Assignments, Plan
-from millstream.broker.client.reassignments import elect_leaders, replica_sizes, running_moves
+from millstream.broker.client.reassignments import elect_leaders, reassign, reassignments, replica_sizes
 from millstream.broker.config import BrokerConfig
+from millstream.broker.health.disk import nearly_full_bytes
 from millstream.broker.node.security import peer_security
+from millstream.broker.platform.data_directory import DiskSpace, disk_space
 from millstream.broker.processes.child import connect_to_parent
+from millstream.broker.text import size_text
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 
@@ -37,6 +44,12 @@ PLANS_MAX = 20
 SMALL_BYTES = 10_000_000
 # For each node, in bytes per second. Clients need the disk and the processor at the same time.
 THROTTLE = 50_000_000
+# The journal of a process has the records that it has received, too. A checkpoint comes before it is larger than this.
+JOURNAL_BYTES_MAX = 256 * 1024 * 1024
+# The files of an empty partition.
+EMPTY_BYTES = 32 * 1024
+# Former replicas are removed after `file.delete.delay.ms`, and journals shrink at their next checkpoint.
+SPACE_WAIT_S = 150.0
 
 
 def main() -> None:
@@ -55,13 +68,16 @@ def _run(task: Mapping[str, Any]) -> None:
     if task["removes"]:
         remove_nodes(client, task["leaving"])
     else:
-        move_partitions(client, task["staying"], task["leaving"])
+        move_partitions(client, task["staying"], task["leaving"], partial(disk_space, config.data_directory))
 
 
-def move_partitions(client: Client, staying: Sequence[int], leaving: Collection[int]) -> None:
+def move_partitions(
+    client: Client, staying: Sequence[int], leaving: Collection[int], space: Callable[[], DiskSpace]
+) -> None:
     """Spread the partitions of this machine evenly over the nodes `staying`, and leave none on the others."""
+    disk = SharedDisk({*staying, *leaving}, space)
     for _ in range(PLANS_MAX):
-        if _wait_for_moves(client):
+        if _wait_for_moves(client, disk):
             # The service may have stopped before this program could remove its throttle.
             clear_throttle(client)
         before = new_plan(client).before
@@ -71,12 +87,7 @@ def move_partitions(client: Client, staying: Sequence[int], leaving: Collection[
         changed = {key: replicas for key, replicas in after.items() if replicas != list(before[key])}
         if not changed:
             return
-        sizes = full_sizes(replica_sizes(client))
-        moves = [Move(*key, before[key], replicas) for key, replicas in changed.items()]
-        small = [move for move in moves if sizes.get((move.topic, move.partition), 0) <= SMALL_BYTES]
-        large = [move for move in moves if sizes.get((move.topic, move.partition), 0) > SMALL_BYTES]
-        _make(client, small, throttle=None)
-        _make(client, large, throttle=THROTTLE)
+        _move_in_rounds(client, [Move(*key, before[key], replicas) for key, replicas in changed.items()], disk)
     raise ClientError("the partitions change all the time, so they could not be spread over the processes yet")
 
 
@@ -119,24 +130,95 @@ def spread(assignments: Assignments, nodes: Sequence[int]) -> dict[TopicPartitio
     return after
 
 
-def _make(client: Client, moves: Sequence[Move], *, throttle: int | None) -> None:
-    if not moves:
-        return
+class SharedDisk:
+    """The disk of the processes `nodes`."""
+
+    def __init__(self, nodes: Collection[int], space: Callable[[], DiskSpace]) -> None:
+        self.nodes = frozenset(nodes)
+        self._space = space
+
+    def fitting(self, moves: Sequence[Move], sizes: Mapping[TopicPartition, int]) -> list[Move]:
+        """The moves that can run together now. Large ones come first: they need more room than may be left later."""
+        space = self._space()
+        left_bytes = space.usable_bytes - nearly_full_bytes(space.total_bytes)
+        journals = dict.fromkeys(self.nodes, JOURNAL_BYTES_MAX)
+        chosen = []
+        for move in sorted(moves, key=lambda each: -sizes.get((each.topic, each.partition), 0)):
+            size_bytes = sizes.get((move.topic, move.partition), 0) + EMPTY_BYTES
+            journalled = {node: min(size_bytes, journals[node]) for node in move.added if node in self.nodes}
+            needed_bytes = size_bytes * len(journalled) + sum(journalled.values())
+            if not needed_bytes or needed_bytes <= left_bytes or space.total_bytes <= 0:
+                chosen.append(move)
+                left_bytes -= needed_bytes
+                journals |= {node: journals[node] - added for node, added in journalled.items()}
+        return chosen
+
+    @property
+    def is_running_out(self) -> bool:
+        space = self._space()
+        return 0 <= space.usable_bytes < nearly_full_bytes(space.total_bytes) // 2
+
+    def lack_of_space(self, moves: Sequence[Move]) -> ClientError:
+        return ClientError(
+            f"the disk has only {size_text(self._space().usable_bytes)} free, which is too little to move "
+            f"{counted(len(moves), 'partition')} between the processes, such as {moves[0].topic}-{moves[0].partition}. "
+            "Clients can use them where they are, and they move when there is space"
+        )
+
+
+def _move_in_rounds(client: Client, moves: Sequence[Move], disk: SharedDisk) -> None:
+    """Raises ClientError if the disk has no room for the rest."""
+    sizes = full_sizes(replica_sizes(client))
+    small = [move for move in moves if sizes.get((move.topic, move.partition), 0) <= SMALL_BYTES]
+    large = [move for move in moves if sizes.get((move.topic, move.partition), 0) > SMALL_BYTES]
+    for waiting, throttle in ((small, None), (large, THROTTLE)):
+        while waiting:
+            deadline_s = time.monotonic() + SPACE_WAIT_S
+            if not disk.fitting(waiting, sizes):
+                logger.info("waiting for space on the disk to move %s", counted(len(waiting), "partition"))
+            while not (chosen := disk.fitting(waiting, sizes)):
+                if time.monotonic() > deadline_s:
+                    raise disk.lack_of_space(waiting)
+                time.sleep(POLL_S)
+            _make(client, chosen, disk, throttle=throttle)
+            moved = {(move.topic, move.partition) for move in chosen}
+            # An operator may have moved or deleted the others meanwhile. The next plan deals with them.
+            present = new_plan(client).before
+            waiting[:] = [
+                move
+                for move in waiting
+                if (key := (move.topic, move.partition)) not in moved
+                and list(present.get(key, ())) == list(move.before)
+            ]
+            sizes = full_sizes(replica_sizes(client))
+
+
+def _make(client: Client, moves: Sequence[Move], disk: SharedDisk, *, throttle: int | None) -> None:
     logger.info("moving %s between the processes of this machine", counted(len(moves), "partition"))
     start_moves(client, moves, throttle=throttle)
-    _wait_for_moves(client)
+    _wait_for_moves(client, disk)
     if throttle is not None:
         clear_throttle(client)
     elect_leaders(client, [(move.topic, move.partition) for move in moves], unclean=False)
 
 
-def _wait_for_moves(client: Client) -> bool:
+def _wait_for_moves(client: Client, disk: SharedDisk) -> bool:
     """Wait for all moves, also of operators and other machines: two plans at a time would disturb each other.
 
-    Returns whether there were any."""
+    Returns whether there were any. Raises ClientError after it has cancelled moves that would fill the disk."""
     has_waited = False
-    while running_moves(client):
+    while running := reassignments(client):
         has_waited = True
+        within = [
+            Move(*key, each.replicas, each.adding_replicas)
+            for key, each in running.items()
+            if disk.nodes & {*each.adding_replicas} and disk.nodes & {*each.removing_replicas}
+        ]
+        if within and disk.is_running_out:
+            reassign(client, {(move.topic, move.partition): None for move in within})
+            if len(within) == len(running):
+                clear_throttle(client)
+            raise disk.lack_of_space(within)
         time.sleep(POLL_S)
     return has_waited
 

@@ -12,6 +12,7 @@ import errno
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem
 
 # The largest request of a usual client must fit.
@@ -43,8 +44,12 @@ class DiskState:
 
     @property
     def is_nearly_full(self) -> bool:
-        limit = min(NEARLY_FULL_SHARE * self.size_bytes, NEARLY_FULL_BYTES)
-        return not self.is_full and self.free_bytes < limit
+        return not self.is_full and self.free_bytes < nearly_full_bytes(self.size_bytes)
+
+
+def nearly_full_bytes(size_bytes: int) -> int:
+    """With less free space, a disk of this size is nearly full."""
+    return min(int(NEARLY_FULL_SHARE * size_bytes), NEARLY_FULL_BYTES)
 
 
 class Disk:
@@ -55,7 +60,9 @@ class Disk:
         *,
         monotonic_ms: Callable[[], int],
         answer_timeout_s: float = ANSWER_TIMEOUT_S,
+        reserve: DiskReserve | None = None,
     ) -> None:
+        self._reserve = reserve
         self._filesystem = filesystem
         self._directory = directory
         self._answer_timeout_s = answer_timeout_s
@@ -92,6 +99,10 @@ class Disk:
 
     def _measure(self) -> DiskState:
         """Runs in a thread, because some disks take long to answer."""
+        if self._reserve is not None and self._reserve.is_in_use:
+            self._reserve.restore()
+            if self._reserve.is_in_use:
+                return DiskState(free_bytes=0)
         try:
             state = DiskState(
                 self._filesystem.free_bytes(self._directory), self._filesystem.total_bytes(self._directory)

@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from functools import wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
+from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import File, Filesystem, make_directory_durably, storage_error, sync_error, write_atomically
 
 Buffer = bytes | bytearray | memoryview
@@ -26,6 +27,7 @@ Buffer = bytes | bytearray | memoryview
 OPEN_FILES_DEFAULT = 256
 
 _NO_DESCRIPTOR_LEFT = frozenset({errno.EMFILE, errno.ENFILE})
+_NO_RESERVE = DiskReserve("", 0)
 
 
 D = TypeVar("D")
@@ -83,11 +85,13 @@ def _close_held(held: set[File], file: File) -> None:
 class Disk:
     """Files by path. Every method raises StorageError if the operating system reports an error."""
 
-    __slots__ = ("_files", "_files_in", "_held", "_limit", "filesystem")
+    __slots__ = ("_files", "_files_in", "_held", "_limit", "filesystem", "reserve")
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
         self.filesystem = filesystem
+        # While it is in use, no segment grows, except those of internal topics.
+        self.reserve = _NO_RESERVE
         self._limit = open_files_max
         self._files: OrderedDict[str, File] = OrderedDict()
         # Paths of the open files by directory, so that closing one partition does not search all open files.
@@ -141,6 +145,8 @@ class Disk:
     def append(self, path: str, buffers: Sequence[Buffer]) -> int:
         """Append to `path` and create it if it does not exist. Returns the number of bytes written."""
         try:
+            if self.reserve.is_in_use and _has_records_of_clients(path):
+                self.reserve.require_room()
             return self._file(path, True).append(buffers)
         except OSError as error:
             raise storage_error(error, "write", path) from error
@@ -414,6 +420,7 @@ class LogDisk(Disk):
         self._log_filesystem = LogFilesystem(disk.filesystem)
         super().__init__(self._log_filesystem, disk._limit)
         self._files, self._files_in, self._held = disk._files, disk._files_in, disk._held
+        self.reserve = disk.reserve
         self._directory = directory
 
     @property
@@ -425,6 +432,11 @@ class LogDisk(Disk):
         self.forget_directory(self._directory)
         self._log_filesystem.close()
         self._files, self._files_in = OrderedDict(), {}
+
+
+def _has_records_of_clients(path: str) -> bool:
+    """Groups need the internal topics for reading."""
+    return path.endswith(".log") and not parent_of(path).rpartition("/")[2].startswith("__")
 
 
 def parent_of(path: str) -> str:

@@ -405,9 +405,9 @@ class LogManager:
         self.files.forget((log.topic, log.partition))
         self.files.forget_creation((log.topic_id, log.partition))
 
-    def take_deleted(self, now_ms: int) -> list[str]:
-        """Returns paths whose delay is over. Pass them to `remove_paths` on a worker thread."""
-        return self._directories.deletions.take(now_ms)
+    def take_deleted(self, now_ms: int, *, at_once: bool = False) -> list[str]:
+        """Returns paths whose delay is over, or all `at_once`. Pass them to `remove_paths` on a worker thread."""
+        return self._directories.deletions.take(now_ms, at_once=at_once)
 
     # --- housekeeping ----------------------------------------------------------------------------------------------
 

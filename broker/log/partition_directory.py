@@ -158,12 +158,12 @@ class DelayedDeletions:
         with self._lock:
             self._delayed.append((delay_ms, path))
 
-    def take(self, now_ms: int) -> list[str]:
+    def take(self, now_ms: int, *, at_once: bool = False) -> list[str]:
         with self._lock:
             delayed, self._delayed = self._delayed, []
         self._due += [(now_ms + delay_ms, path) for delay_ms, path in delayed]
-        due = [path for due_ms, path in self._due if due_ms <= now_ms]
-        self._due = [entry for entry in self._due if entry[0] > now_ms]
+        due = [path for due_ms, path in self._due if at_once or due_ms <= now_ms]
+        self._due = [] if at_once else [entry for entry in self._due if entry[0] > now_ms]
         return due
 
 

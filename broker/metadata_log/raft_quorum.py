@@ -78,7 +78,10 @@ class RaftQuorum:
         on_failure: Callable[[Exception], None] = lambda reason: None,
         random_source: random.Random | None = None,
         clock: Clock | None = None,
+        make_room: Callable[[], None] = lambda: None,
     ) -> None:
+        """`make_room` is called when the disk is too full for a change."""
+        self._make_room = make_room
         self._filesystem = filesystem
         self._directory = directory
         self._node_id = node_id
@@ -283,6 +286,9 @@ class RaftQuorum:
             return
         try:
             free_bytes = self._filesystem.free_bytes(self._directory)
+            if free_bytes < FREE_BYTES_MIN:
+                self._make_room()
+                free_bytes = self._filesystem.free_bytes(self._directory)
         except OSError:
             return  # the write reports it
         if free_bytes < FREE_BYTES_MIN:

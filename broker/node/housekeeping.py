@@ -15,6 +15,7 @@ from contextlib import AbstractContextManager, suppress
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.health.disk import DiskState
 from millstream.broker.log import (
     Checkpoint,
     Cleanable,
@@ -323,7 +324,15 @@ class Housekeeping:
         self._descriptors.check()
 
     async def _remove_deleted(self) -> None:
-        due = self._logs.take_deleted(self._clock.now_ms())
+        """On a disk that is nearly full, files do not wait for `file.delete.delay.ms`."""
+        if self._logs.disk.reserve.is_in_use:
+            # Operators delete records or shorten the retention now. Segments stay until a checkpoint.
+            await self.apply_retention()
+            self._checkpoint_due_ms = 0
+        directory, state = self._logs.data_directory, DiskState()
+        with suppress(OSError):  # the health checks report it
+            state = DiskState(self._filesystem.free_bytes(directory), self._filesystem.total_bytes(directory))
+        due = self._logs.take_deleted(self._clock.now_ms(), at_once=state.is_full or state.is_nearly_full)
         if due:
             await in_worker(remove_paths, self._filesystem, due)
 

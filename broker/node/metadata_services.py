@@ -69,8 +69,10 @@ class MetadataServices:
         on_failure: Callable[[Exception], None],
         on_unusable_settings: Callable[[str], None],
         may_begin_cluster: bool,
+        make_room: Callable[[], None] = lambda: None,
     ) -> None:
         self._core = core
+        self._make_room = make_room
         self._config = config = core.dynamic_config.static
         self._publisher = publisher = core.publisher
         self._identity = identity
@@ -131,6 +133,7 @@ class MetadataServices:
             self._core.platform.filesystem,
             f"{config.data_directory}/metadata",
             node_id=config.node_id,
+            make_room=self._make_room,
             slices=self._core.slices,
             settings=replace(
                 quorum_settings(config), directory_id=directory_id, may_begin_cluster=self._may_begin_cluster

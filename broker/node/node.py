@@ -50,11 +50,12 @@ from millstream.broker.node.optional_parts import (
 )
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity, build_authorizer
-from millstream.broker.node.start_checks import check_start, forget_votes, unreadable_copies
+from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_copies
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
+from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.platform import Platform
 from millstream.broker.services import Services
 from millstream.broker.transactions import TransactionVerifier
@@ -139,6 +140,8 @@ class Node:
             self._security.close()
             self._lock.release()
             raise
+        self._reserve = DiskReserve(config.data_directory, self._platform.reserve_bytes_max)
+        make_room(self._filesystem, config.data_directory, self._reserve)
         self._lock.claim()
         if self._found.must_find_cluster:
             forget_votes(self._found, self._filesystem)
@@ -153,7 +156,9 @@ class Node:
             now_ms=self._core.clock.now_ms(),
             new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_IDS),
             boot_id=self._platform.read_boot_id(),
+            reserve=self._reserve,
         )
+        self._reserve.restore()
         self._build_services(config)
         await self._bind_listeners(config)
         self._partition_services.committer.start()
@@ -307,9 +312,12 @@ class Node:
             on_failure=self._storage_failed,
             on_unusable_settings=self._fail,
             may_begin_cluster=not self._found.must_find_cluster,
+            make_room=self._reserve.release,
         )
         self._meter = build_meter(config)
-        self._disk = Disk(self._filesystem, config.data_directory, monotonic_ms=self._core.clock.monotonic_ms)
+        self._disk = Disk(
+            self._filesystem, config.data_directory, monotonic_ms=self._core.clock.monotonic_ms, reserve=self._reserve
+        )
         commit = self._disk.watched(self._storage.journal.commit)
         self._partition_services = PartitionServices(
             self._core,

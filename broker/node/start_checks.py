@@ -24,7 +24,8 @@ from dataclasses import dataclass
 
 from millstream.broker.cluster import find_cluster, member_addresses, stands_alone
 from millstream.broker.config import BrokerConfig
-from millstream.broker.log import parse_directory_name
+from millstream.broker.health.disk import FULL_BYTES
+from millstream.broker.log import DELETE_SUFFIX, parse_directory_name, remove_paths
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
 from millstream.broker.metadata_log import (
     MetaProperties,
@@ -39,9 +40,10 @@ from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import metadata_listeners
 from millstream.broker.node.optional_parts import build_object_store, check_http_addresses
 from millstream.broker.node.security import NodeSecurity
+from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
-from millstream.wal import Filesystem, StorageError, read_committed
+from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError, read_committed
 
 METADATA, JOURNAL = "metadata", "journal"
 # A start writes a few small files, and the first entries of the metadata log.
@@ -206,13 +208,37 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
     return f"{path} {has}, but its metadata log is missing. Nothing was changed. You can {', or '.join(ways)}"
 
 
+def make_room(filesystem: Filesystem, path: str, reserve: DiskReserve) -> None:
+    """The first change of a start. On a full disk, remove what is not needed, and then use the reserve."""
+    if filesystem.exists(path) and filesystem.free_bytes(path) < FULL_BYTES:
+        remove_paths(filesystem, _unneeded(filesystem, path))
+    reserve.release_for_start()
+
+
+def _unneeded(filesystem: Filesystem, path: str) -> list[str]:
+    """Directories of deleted partitions, and spare segments of the journal."""
+    names = filesystem.list(path) if filesystem.exists(path) else []
+    in_journal = filesystem.list(f"{path}/{JOURNAL}") if JOURNAL in names else []
+    spares = [f"{path}/{JOURNAL}/{name}" for name in in_journal if name.endswith(SPARE_SUFFIX)]
+    return [*spares, *(f"{path}/{name}" for name in names if name.endswith(DELETE_SUFFIX))]
+
+
+def _spare_bytes(filesystem: Filesystem, path: str) -> int:
+    """How much `make_room` can free."""
+    files = [f"{path}/{RESERVE_FILE}"] if filesystem.exists(f"{path}/{RESERVE_FILE}") else []
+    for each in _unneeded(filesystem, path):
+        files += [f"{each}/{name}" for name in filesystem.list(each)] if each.endswith(DELETE_SUFFIX) else [each]
+    return sum(map(filesystem.size, files))
+
+
 def _check_free_space(filesystem: Filesystem, path: str) -> None:
     existing = path
     while not filesystem.exists(existing):
         existing = os.path.dirname(existing) or "."
         if existing == ".":
             break
-    if filesystem.free_bytes(existing) < FREE_BYTES_MIN:
+    missing_bytes = FREE_BYTES_MIN - filesystem.free_bytes(existing)
+    if missing_bytes > 0 and _spare_bytes(filesystem, path) < missing_bytes:
         raise StorageError(
             f"the disk of {path} is full (No space left on device): free at least {FREE_BYTES_MIN // 1024} KiB, and "
             "start the node again"

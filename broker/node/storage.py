@@ -24,6 +24,7 @@ from millstream.broker.durability import replace_journal
 from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, Disk, LogManager
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.partition import HighWatermarkCheckpoint
+from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem, Journal, JournalLimits, read_atomic, write_atomically
 
 logger = logging.getLogger(__name__)
@@ -52,6 +53,7 @@ def open_storage(
     now_ms: int,
     new_creation_id: Callable[[], int],
     boot_id: str,
+    reserve: DiskReserve | None = None,
 ) -> Storage:
     """Raises StorageError if the storage cannot be opened, or not without losing acknowledged records.
 
@@ -66,6 +68,8 @@ def open_storage(
         opens_later=config.flush != "os",
         new_creation_id=new_creation_id,
     )
+    if reserve is not None:
+        logs.disk.reserve = reserve
     journal_path, limits = f"{data}/journal", JournalLimits.named(config.journal_profile)
     # A missing journal is only created when `may_lack_records` has noticed that.
     journal = Journal.open(filesystem, journal_path, limits) if filesystem.exists(journal_path) else None

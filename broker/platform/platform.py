@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from millstream.broker.platform.clock import Clock, SystemClock, read_uptime_ms
 from millstream.broker.platform.data_directory import DirectoryLock
+from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX
 from millstream.wal import Filesystem, OsFilesystem
 
 KERNELS_BOOT_ID = "/proc/sys/kernel/random/boot_id"
@@ -101,5 +102,7 @@ class Platform:
     working_ms: Callable[[], int] = SystemClock().monotonic_ms
     # A random id of the running kernel. Empty if the system has none.
     read_boot_id: Callable[[], str] = read_boot_id
+    # See `DiskReserve`. 0 if `filesystem` is not that of the operating system.
+    reserve_bytes_max: int = RESERVE_BYTES_MAX
     # Opens the object store at a URL, with options (`broker.tiering`). None for those that obstore supports.
     open_object_store: Callable[[str, Mapping[str, str]], Any] | None = None

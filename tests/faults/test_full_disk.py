@@ -20,7 +20,9 @@ from support.faults.refusals import refused_start
 from support.faults.small_disk import SmallDisk, mounted
 from support.faults.wire import Wire
 from support.log.batches import batch, records_of
+from support.processes.backups import wait_for
 from support.processes.broker_process import BrokerProcess
+from support.processes.confluent import consumer, create_topic, take
 
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.protocol.errors import ErrorCode
@@ -230,20 +232,56 @@ def test_no_record_is_lost_when_a_broker_is_killed_on_a_full_disk(
         producer.send_until_refused()
     small_disk.fill()
     broker.kill()
-    # While the disk is full, the broker either starts or logs the reason.
-    try:
-        broker.start()
-    except AssertionError:
-        assert "No space left on device" in broker.log_text()
-        assert "Traceback" not in broker.log_text()
-    else:
-        broker.kill()
+    broker.start()
+    with Wire(broker.bootstrap) as wire:
+        producer.check(wire)
+    broker.kill()
 
     small_disk.free()
     broker.start()
 
     with Wire(broker.bootstrap) as wire:
         producer.check(wire)
+
+
+def delete_topic(wire: Wire, name: str) -> ErrorCode:
+    gone = wire.call(DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], timeout_ms=30_000), 6)
+    return ErrorCode(gone.responses[0].error_code)
+
+
+@pytest.mark.parametrize("restarts", [0, pytest.param(3, marks=pytest.mark.exhaustive), 1])
+def test_topic_is_read_and_deleted_on_a_full_disk_and_writes_continue(
+    tmp_path: Path, start_broker: StartBroker, restarts: int
+) -> None:
+    with mounted(tmp_path / "disk", megabytes=64) as disk:
+        # Files are removed without their delay. With this one, the node looks for them every second.
+        settings = {"log.dirs": str(disk.path / "data"), "journal.profile": "low", "log.segment.delete.delay.ms": "1"}
+        broker = start_broker(settings)
+        create_topic(broker.bootstrap, "large", configs={"file.delete.delay.ms": "3600000"})
+        with Wire(broker.bootstrap) as wire:
+            wire.create_topic("t", 2)
+            producer = Producer(wire)
+            assert producer.send(0) is ErrorCode.NONE
+            for _ in range(12):
+                assert wire.produce("large", batch(bytes(900_000), timestamp=int(time.time() * 1000))).error_code == 0
+        disk.fill()
+
+        for _ in range(restarts):
+            broker.kill()
+            broker.start()
+            with Wire(broker.bootstrap) as producer.wire:
+                assert producer.send(0) is ErrorCode.KAFKA_STORAGE_ERROR
+                producer.check(producer.wire)
+            member = consumer(broker.bootstrap, group_id="readers")
+            member.subscribe(["large"])
+            assert len(take(member, 12)) == 12
+            member.close()
+
+        with Wire(broker.bootstrap) as producer.wire:
+            assert delete_topic(producer.wire, "large") is ErrorCode.NONE
+            wait_for(lambda: not list((disk.path / "data").glob("large-*")))
+            assert producer.send(0) is ErrorCode.NONE
+            producer.check(producer.wire)
 
 
 @pytest.mark.exhaustive

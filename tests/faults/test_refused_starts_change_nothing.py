@@ -182,10 +182,10 @@ def test_new_data_directory_is_not_created_when_the_start_is_refused(port_in_use
     assert list(tmp_path.iterdir()) == []
 
 
-def test_data_directory_is_unchanged_when_the_disk_is_full(killed: Path, tmp_path: Path) -> None:
+def test_data_directory_without_a_reserve_is_unchanged_when_the_disk_is_full(killed: Path, tmp_path: Path) -> None:
     with mounted(tmp_path / "disk", megabytes=24) as disk:
         data = disk.path / "data"
-        shutil.copytree(killed, data)
+        shutil.copytree(killed, data, ignore=shutil.ignore_patterns(".reserve", "*.spare"))
         disk.fill()
         before = tree(data)
 

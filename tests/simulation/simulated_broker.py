@@ -145,6 +145,7 @@ class SimulatedBroker:
                 uptime_ms=machine.clock.monotonic_ms,
                 rng=process.rng,
                 lock_directory=lambda directory: _NoLock(),
+                reserve_bytes_max=0,
                 new_worker=lambda name: SimulatedWorker(process.loop),
                 working_ms=WorkingClock(process.rng).now_ms,
                 open_object_store=partial(open_object_store, process),

@@ -6,8 +6,10 @@ from collections import Counter
 
 import pytest
 
-from millstream.broker.cli.process_moves import spread, without_nodes
+from millstream.broker.cli.process_moves import SharedDisk, spread, without_nodes
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.moves import Move
+from millstream.broker.platform.data_directory import DiskSpace
 
 PARTITIONS = 12
 
@@ -53,3 +55,33 @@ def test_partition_keeps_its_replicas_while_another_machine_is_stopped() -> None
     assert without_nodes(before, [1], [1001], [1, 1001], [2]) == {("a", 0): [1, 2]}
     with pytest.raises(ClientError, match="needs node 1002"):
         without_nodes(before, [1], [1001], [1, 1001], [2, 1002])
+
+
+GB = 1_000_000_000
+
+
+def fitting(free_gb: float, sizes_gb: list[float], to: int = 1001) -> list[int]:
+    """The partitions that move together on a disk of 100 GB."""
+    disk = SharedDisk({1, 1001}, lambda: DiskSpace(100 * GB, int(free_gb * GB)))
+    moves = [Move("a", index, [1], [to]) for index in range(len(sizes_gb))]
+    sizes = {("a", index): int(size * GB) for index, size in enumerate(sizes_gb)}
+    return sorted(move.partition for move in disk.fitting(moves, sizes))
+
+
+def test_moves_leave_the_disk_less_than_nearly_full() -> None:
+    assert fitting(37, [10] * 6) == [0, 1]
+    assert fitting(90, [10] * 6) == [0, 1, 2, 3, 4, 5]
+    assert fitting(9, [0, 1]) == []
+
+
+def test_small_partitions_move_when_a_large_one_does_not_fit() -> None:
+    assert fitting(37, [50, 1, 2]) == [1, 2]
+
+
+def test_move_to_another_machine_needs_no_space() -> None:
+    assert fitting(0, [50], to=2) == [0]
+
+
+def test_disk_runs_out_when_clients_have_taken_half_of_what_was_left() -> None:
+    assert not SharedDisk({1}, lambda: DiskSpace(100 * GB, 6 * GB)).is_running_out
+    assert SharedDisk({1}, lambda: DiskSpace(100 * GB, 4 * GB)).is_running_out

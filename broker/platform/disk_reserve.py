@@ -1,0 +1,106 @@
+"""Space that a node keeps for itself, so that it starts on a full disk and can delete topics there.
+
+    <data>/.reserve     a file without content that occupies the space
+
+The node gives a part of it back when it needs some. From then on, it refuses the records of clients, which would take
+the space at once. That ends when the disk has room for the whole reserve again, and for as much more.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import threading
+from contextlib import suppress
+
+from millstream.broker.platform.data_directory import disk_space
+
+logger = logging.getLogger(__name__)
+
+RESERVE_FILE = ".reserve"
+RESERVE_BYTES_MAX = 8 * 1024 * 1024
+# On a small disk, the reserve takes one of so many parts.
+DISK_PARTS = 24
+# A start or a change of the metadata gets one of so many parts of the reserve. The last one is only for a start.
+RESERVE_PARTS = 4
+PART_BYTES_MIN = 512 * 1024
+
+
+class DiskReserve:
+    """`is_in_use`: the disk is full. Any thread may call the methods."""
+
+    def __init__(self, directory: str, bytes_max: int = RESERVE_BYTES_MAX) -> None:
+        self._directory = directory
+        self._path = f"{directory}/{RESERVE_FILE}"
+        self._bytes_max = bytes_max
+        self._lock = threading.Lock()
+        self.is_in_use = False
+
+    @property
+    def _wanted_bytes(self) -> int:
+        return self._bytes_max and max(0, min(self._bytes_max, disk_space(self._directory).total_bytes // DISK_PARTS))
+
+    @property
+    def _part_bytes(self) -> int:
+        return max(self._wanted_bytes // RESERVE_PARTS, PART_BYTES_MIN)
+
+    @property
+    def kept_bytes(self) -> int:
+        try:
+            return self._bytes_max and os.path.getsize(self._path)
+        except OSError:
+            return 0
+
+    def release_for_start(self) -> None:
+        self._release(keep_bytes=0)
+
+    def release(self) -> None:
+        """Make room for a change of the metadata, such as the deletion of a topic."""
+        self._release(keep_bytes=self._part_bytes)
+
+    def _release(self, *, keep_bytes: int) -> None:
+        with self._lock, suppress(OSError):
+            kept_bytes = self.kept_bytes
+            missing_bytes = self._part_bytes - disk_space(self._directory).usable_bytes if kept_bytes else 0
+            if missing_bytes > 0 and kept_bytes > keep_bytes:
+                os.truncate(self._path, max(keep_bytes, kept_bytes - missing_bytes))
+                self._set_in_use(True)
+
+    def restore(self) -> None:
+        """Occupy the whole reserve if the disk has room for it. Otherwise it is in use."""
+        with self._lock:
+            wanted_bytes = self._wanted_bytes
+            if not wanted_bytes:
+                return
+            missing_bytes = max(0, wanted_bytes - self.kept_bytes)
+            has_room = disk_space(self._directory).usable_bytes >= wanted_bytes + missing_bytes
+            if has_room and missing_bytes:
+                with suppress(OSError):  # a quota, for example: the node then runs without a reserve
+                    _occupy(self._path, wanted_bytes)
+            self._set_in_use(not has_room)
+
+    def require_room(self) -> None:
+        """Call it before records are written while `is_in_use`. Raises OSError if the disk is still full."""
+        self.restore()
+        if self.is_in_use:
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    def _set_in_use(self, is_in_use: bool) -> None:
+        if is_in_use and not self.is_in_use:
+            logger.warning(
+                "the disk of %s is full: clients can read and delete, but not write. Delete topics or records, or "
+                "free space otherwise",
+                self._directory,
+            )
+        self.is_in_use = is_in_use
+
+
+def _occupy(path: str, size_bytes: int) -> None:
+    with open(path, "ab") as file:
+        if hasattr(os, "posix_fallocate"):
+            with suppress(OSError):  # not every file system can do it
+                os.posix_fallocate(file.fileno(), 0, size_bytes)
+                return
+        # Random, because a file system may compress zeros.
+        file.write(os.urandom(size_bytes - os.path.getsize(path)))
