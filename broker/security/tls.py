@@ -164,6 +164,9 @@ def _load_trusted(context: ssl.SSLContext, settings: SecuritySettings) -> None:
     if not settings.ssl_truststore_certificates and not location:
         context.load_default_certs()
         return
+    # As in Java, every certificate in the store is trusted. OpenSSL would need the root of an intermediate authority,
+    # and would only accept the first of several self-signed certificates with the same name.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(cadata=read_trust_store(settings))
     except (ssl.SSLError, ValueError, TypeError):  # TypeError: the text has letters that are not ASCII
