@@ -19,6 +19,8 @@ watermark that this follower knows. With `replica.selector.class`, the leader re
 their rack.
 
 Unlike Kafka:
+- from v3 on, a response has only whole batches. Kafka fills it up to its limit with a part of the next batch, which
+  clients throw away.
 - only a registered broker may fetch as a follower, on the listener for brokers, because its requests acknowledge
   records.
 """

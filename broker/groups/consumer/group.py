@@ -196,7 +196,7 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
             client_id=subscription.client_id,
             client_host=subscription.client_host,
             subscribed_topic_names=sorted(subscription.topics),
-            subscribed_topic_regex=subscription.expression,
+            subscribed_topic_regex=subscription.expression or "",
             assignment=_describe_partitions([*member.assigned, *member.revoking], names),
             target_assignment=_describe_partitions(target, names),
             member_type=messages.CLASSIC_MEMBER if member.is_classic else messages.CONSUMER_MEMBER,

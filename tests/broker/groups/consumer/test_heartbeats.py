@@ -476,6 +476,7 @@ def test_expression_is_resolved_again_after_its_interval(make_world) -> None:
 
 def held(world: GroupWorld) -> dict[str, dict[str, list[int]]]:
     [group] = world.ask(world.coordinator.administration.describe_consumer_groups(["g"])).response
+    assert {member.subscribed_topic_regex for member in group.members} == {""}, "as in Kafka, it is not null"
     return {
         member.member_id: {topic.topic_name: topic.partitions for topic in member.assignment.topic_partitions}
         for member in group.members
