@@ -121,7 +121,7 @@ class ProducerSnapshots:
                     break
                 if segment.size_bytes:
                     _replay_segment(states, segment, max(position, segment.base_offset), end_offset)
-        states.old_until = end_offset
+        states.restored_until = end_offset
         if self._may_change_files and states:
             self._restore_removed_transaction_index(segments, end_offset)
         self.use(states)

@@ -46,6 +46,9 @@ VERIFICATIONS_MAX = 10_000
 LATE_AFTER_TIMEOUT_MS = 5 * 60_000
 # An idle producer expires at most 1/20 of `producer.id.expiration.ms` too late.
 CHECKS_KEPT = 20
+# After a start or a truncation, nobody knows when a producer of old records last wrote. It may be about to repeat a
+# batch, so it is kept for this long. By default, clients give up a batch after five minutes at most.
+RESTORED_KEPT_MS = 10 * 60_000
 
 
 class CompletedTransaction(NamedTuple):
@@ -98,6 +101,7 @@ class ProducerStates:
         "first_batches",
         "idle",
         "old_until",
+        "restored_until",
     )
 
     def __init__(self, entries: dict[int, ProducerEntry] | None = None) -> None:
@@ -111,9 +115,10 @@ class ProducerStates:
         self._unreplicated: list[tuple[int, int]] = []
         self._verifications: dict[int, Verification] = {}
         self.changed = False  # since the last snapshot
-        # Producers that wrote nothing from this offset on may have expired: their records are old, or were written
-        # before this process started.
+        # Producers that wrote nothing from this offset on may have expired.
         self.old_until = 0
+        # The log end offset at which this state was read from the disk. 0 after the first call of `expire`.
+        self.restored_until = 0
         # (time, log end offset) of earlier calls of `expire`, oldest first.
         self._checks: list[tuple[int, int]] = []
 
@@ -436,6 +441,9 @@ class ProducerStates:
         """Remove producers that were idle for `expiration_ms` and have no open transaction. Returns their number.
 
         `end_offset` is that of the log. With it, later calls know who has written in the meantime."""
+        if self.restored_until and expiration_ms > RESTORED_KEPT_MS:
+            self._checks.append((now_ms + RESTORED_KEPT_MS - expiration_ms, self.restored_until))
+        self.restored_until = 0
         while self._checks and self._checks[0][0] <= now_ms - expiration_ms:
             self.old_until = self._checks.pop(0)[1]
         if not self._checks or now_ms - self._checks[-1][0] >= expiration_ms // CHECKS_KEPT:

@@ -27,8 +27,6 @@ CONFIGS = {
     "internal.segment.bytes": "4000",
     "local.retention.bytes": "3000",
     "retention.ms": "-1",
-    # The clients send records without a time. Retention runs often here, and would expire their producers.
-    "message.timestamp.type": "LogAppendTime",
 }
 
 

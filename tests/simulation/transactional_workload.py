@@ -37,8 +37,8 @@ VERSION_CHANGE_PAUSE_S = 0.5
 COMPACTION_SHARE = 0.25
 VERSION_CHANGE_SHARE = 0.3
 FEW_EPOCHS_SHARE = 0.3
-# Markers stay for longer than any broker is down. As in Kafka, a replica that missed a marker would never get it.
-COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "20000"}
+# Markers expire while brokers are down, unless the others keep them.
+COMPACTED = {"cleanup.policy": "compact", "delete.retention.ms": "500"}
 
 
 def start_transactional_clients(cluster: SimulatedCluster, history: History, rng: Random) -> RunningClients:
@@ -74,8 +74,6 @@ def start_transactional_clients(cluster: SimulatedCluster, history: History, rng
         clients.append(ReplicaMover("mover", new_context(), partitions, node_ids=node_ids, replication_factor=replicas))
     is_compacted = rng.random() < COMPACTION_SHARE
     if is_compacted:
-        # Compacted topics refuse records without a key.
-        clients = [client for client in clients if not isinstance(client, IdempotentProducer)]
         clients.append(Operator("cleaner", new_context(), compact_logs_of(cluster), pause_s=COMPACTION_PAUSE_S))
     if rng.random() < VERSION_CHANGE_SHARE:
         clients.append(Operator("upgrader", new_context(), change_transaction_version, pause_s=VERSION_CHANGE_PAUSE_S))

@@ -9,6 +9,7 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import NOT_PLAIN, AppendOrigin, LogConfig
+from millstream.broker.log.producer_state import RESTORED_KEPT_MS
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType, end_transaction_marker
 
@@ -264,6 +265,23 @@ def test_producer_of_old_records_expires_when_it_has_stopped_writing(restart: bo
     assert finish(on_disk.log.expire_producers(later, 1000)) == 0
     assert on_disk.append(produced(0)).is_duplicate
     assert finish(on_disk.log.expire_producers(later + 1000, 1000)) == 1
+
+
+@pytest.mark.parametrize("is_truncated", [False, True])
+def test_producer_of_old_records_can_repeat_its_batch_after_a_restart_or_truncation(is_truncated: bool) -> None:
+    on_disk = LogOnDisk()
+    on_disk.append(produced(0))
+    if is_truncated:
+        on_disk.append(produced(1))
+        on_disk.log.truncate_to(1)
+    else:
+        on_disk.restart()
+    day_ms = 86_400_000
+    later = NOW_MS + 30 * day_ms
+    for now_ms in (later, later + RESTORED_KEPT_MS - 1):
+        finish(on_disk.log.expire_producers(now_ms, day_ms))
+        assert on_disk.append(produced(0)).is_duplicate
+    assert finish(on_disk.log.expire_producers(later + RESTORED_KEPT_MS, day_ms)) == 1
 
 
 def test_producers_returns_the_fields_of_describe_producers() -> None:

@@ -141,6 +141,8 @@ class _PartitionProducer:
             if self._rng.random() < 0.05:
                 # As a producer does after it gave up on a batch (KIP-360). Nothing is in flight here.
                 self._epoch, self._next_sequence = self._epoch + 1, 0
+                if self._epoch > 1:  # as after a restart of the program
+                    await producer.retry("to get a producer id", self._init_producer_id)
             self._unacknowledged = [self._new_batch() for _ in range(burst)]
             made += burst
             await producer.retry(
@@ -162,7 +164,7 @@ class _PartitionProducer:
         values = self._producer.new_values()
         records = build_batch(
             [
-                Record(offset, TIMESTAMP_MS, None, value, self._producer.headers_of(value))
+                Record(offset, TIMESTAMP_MS, value.rstrip(b"."), value, self._producer.headers_of(value))
                 for offset, value in enumerate(values)
             ],
             compression=self._rng.choice((Compression.NONE, Compression.NONE, Compression.NONE, Compression.LZ4)),
