@@ -152,7 +152,8 @@ def _heartbeat(
     if unassigned is not None:
         decision.reply(reply, unassigned)
         return
-    if has_new_topics or draft.group.members[member_id].epoch != draft.group.assignment_epoch:
+    # While the next assignment waits, the member already loses topics that it has unsubscribed or that were deleted.
+    if has_new_topics or draft.group.members[member_id].epoch != draft.group.epoch:
         _follow_assignment(draft, member_id)
     member = draft.group.members[member_id]
     response = ShareGroupHeartbeatResponse(

@@ -255,3 +255,16 @@ def test_assignment_that_waits_for_its_interval_includes_new_partitions(world: G
     member.heartbeat()
 
     assert (member.epoch, member.partitions("later")) == (3, [0, 1])
+
+
+def test_member_loses_a_deleted_topic_before_the_next_assignment(world: GroupWorld) -> None:
+    world.set_topic("jobs", 2, b"\x07" * 16)
+    member = ShareMember(world, "A", "jobs")
+    member.heartbeat()
+    world.group_configs["g"] = {"share.assignment.interval.ms": "1000"}
+    epoch = member.epoch
+
+    world.set_topic("jobs", 0)
+    member.heartbeat()
+
+    assert (member.epoch, dict(share_group(world).members["A"].assigned)) == (epoch, {})
