@@ -109,6 +109,8 @@ class PrivateApiKey(IntEnum):
     REMOTE_LOG = 10004
     MIRRORS = 10005
     MIRROR_CHANGE = 10006
+    CHECK_LOG = 10007
+    READ_REPLICA = 10008
 
 
 FIRST_PRIVATE_KEY = min(PrivateApiKey)

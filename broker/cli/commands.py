@@ -33,7 +33,7 @@ SUMMARIES: Mapping[str, str] = {
     "transactions": "List, describe and abort transactions, and find hanging ones.",
     "mirrors": "Copy topics from another cluster at equal offsets, and move to the copy.",
     "cluster": "Start a local cluster, or check the health of a cluster and show its brokers.",
-    "partitions": "Move partitions between nodes, and elect their leaders.",
+    "partitions": "Move partitions between nodes, elect their leaders, and check their files.",
     "quorum": "Show, add and remove the voters of the controller quorum.",
     "features": "Show and change the feature levels of a cluster.",
     "backup": "Copy the data directory of a node, even while it serves clients.",

@@ -1,4 +1,4 @@
-"""`millstream partitions`: move partitions between nodes, and elect their leaders."""
+"""`millstream partitions`: move partitions between nodes, elect their leaders, and check their files."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.cli import reassignments
+from millstream.broker.cli import partition_checks, reassignments
 from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.options import (
     Json,
@@ -34,7 +34,11 @@ from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
 from millstream.broker.text import size_text
 
-app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Move partitions between nodes, and elect their leaders.")
+app = typer.Typer(
+    cls=KafkaGroup,
+    no_args_is_help=True,
+    help="Move partitions between nodes, elect their leaders, and check their files.",
+)
 
 Execute = Annotated[
     bool, typer.Option("--execute/--dry-run", help="Move the partitions, or only show what would move.")
@@ -162,6 +166,7 @@ def progress(client: Client) -> None:
     say("No partition is moving.")
 
 
+app.command("check")(partition_checks.check)
 app.command("plan", cls=KafkaCommand)(reassignments.plan)
 app.command("apply", cls=KafkaCommand)(reassignments.apply)
 app.command("status", cls=KafkaCommand)(reassignments.status)

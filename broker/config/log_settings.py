@@ -72,6 +72,20 @@ class StorageSettings:
         minimum=1,
         update=_CLUSTER_WIDE,
     )
+    log_check_interval_ms: int = long(
+        86400000,
+        "How often a node begins to read all its segments, to find and repair damaged bytes. The first check begins "
+        "within ten minutes after the start. 0 turns the background check off.",
+        minimum=0,
+        update=_CLUSTER_WIDE,
+    )
+    log_check_bytes_per_second: int = long(
+        8388608,
+        "The most that the background check of a node reads in a second. It reads less if the batches are small.",
+        unit="bytes",
+        minimum=65536,
+        update=_CLUSTER_WIDE,
+    )
 
 
 @dataclass(frozen=True, kw_only=True)

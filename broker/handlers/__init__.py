@@ -126,7 +126,7 @@ CONTROLLER_VERSIONS: dict[ApiKey | PrivateApiKey, tuple[int, int]] = {
 }
 
 # What brokers serve to the command line of this project, and to other nodes.
-PRIVATE_VERSIONS = {PrivateApiKey.MIRRORS: (0, 0)}
+PRIVATE_VERSIONS = {PrivateApiKey.MIRRORS: (0, 0), PrivateApiKey.CHECK_LOG: (0, 0), PrivateApiKey.READ_REPLICA: (0, 0)}
 
 # Any broker accepts these requests, and the controller handles them.
 ADMIN = (
@@ -204,6 +204,7 @@ SHARED_MODULES = {
         ApiKey.ALLOCATE_PRODUCER_IDS,
     ),
     "mirrors": (PrivateApiKey.MIRRORS, PrivateApiKey.MIRROR_CHANGE),
+    "log_checks": (PrivateApiKey.CHECK_LOG, PrivateApiKey.READ_REPLICA),
     "controller_requests": (
         ApiKey.UNREGISTER_BROKER,
         ApiKey.ADD_RAFT_VOTER,

@@ -46,6 +46,7 @@ class Kind(StrEnum):
     DISK_NEARLY_FULL = "disk_nearly_full"
     DISK_HANGS = "disk_hangs"
     REPLICAS_OFFLINE = "replicas_offline"
+    REPLICAS_DAMAGED = "replicas_damaged"
     REPLICAS_STALLED = "replicas_stalled"
     ISOLATED = "isolated"
     CERTIFICATE_INVALID = "certificate_invalid"

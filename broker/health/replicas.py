@@ -6,9 +6,34 @@ from collections.abc import Iterator, Mapping
 
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.partition import Partition
+from millstream.broker.replication import damaged_offsets
 
 # How many partitions a finding lists. It counts all of them.
 LISTED_MAX = 100
+
+
+def damage_findings(node_id: int, problems: Mapping[Partition, str]) -> Iterator[Finding]:
+    """`problems` has the damaged replicas, each with the reason why it is not repaired, or "" before the first try."""
+    offsets = {partition: f"offsets {damaged_offsets(partition)}" for partition in problems}
+    if repairing := {partition: offsets[partition] for partition, problem in problems.items() if not problem}:
+        yield _finding(
+            Kind.REPLICAS_DAMAGED,
+            Severity.WARNING,
+            f"Node {node_id} is repairing damaged records",
+            "Check its disk.",
+            node_id,
+            repairing,
+        )
+    if failed := {partition: f"{offsets[partition]}: {problem}" for partition, problem in problems.items() if problem}:
+        yield _finding(
+            Kind.REPLICAS_DAMAGED,
+            Severity.CRITICAL if any(partition.is_leader for partition in failed) else Severity.WARNING,
+            f"Node {node_id} has damaged records that it cannot repair, and does not send them",
+            "Start the other replicas, or stop the node and restore the file that its log names from a backup. To give "
+            "the records up, run `millstream partitions check TOPIC:PARTITION --give-up`.",
+            node_id,
+            failed,
+        )
 
 
 def stalled_findings(node_id: int, stalled: Mapping[int, Mapping[Partition, str]]) -> Iterator[Finding]:

@@ -21,7 +21,7 @@ from millstream.broker.log.checkpoints import (
 from millstream.broker.log.compaction import Cleanable
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
-from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted
+from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted, encode_aborted
 from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.log_cleaner import LogCleaner
 from millstream.broker.log.log_config import LogConfig
@@ -38,7 +38,9 @@ from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
-from millstream.broker.log.segment import verified_batches
+from millstream.broker.log.segment import Damage, Segment, offsets_text, verified_batches
+from millstream.broker.log.segment_check import STEP_BYTES, check_segment
+from millstream.broker.log.segment_repair import DamageFilling, NewSegment, looks_compacted
 from millstream.broker.log.segment_source import OpenSegment, SegmentSource, closed_segments
 from millstream.broker.log.stored_slices import NEVER_STORED, StoredSlice
 from millstream.broker.log.synced_entries import SegmentSync
@@ -55,6 +57,7 @@ __all__ = [
     "NOT_PLAIN",
     "OFFSET_ENTRY",
     "RECOVERY_POINTS",
+    "STEP_BYTES",
     "TIME_ENTRY",
     "AbortedTransaction",
     "ActiveProducer",
@@ -62,6 +65,8 @@ __all__ = [
     "AppendResult",
     "Checkpoint",
     "Cleanable",
+    "Damage",
+    "DamageFilling",
     "Disk",
     "EarlierRecords",
     "FullTruncation",
@@ -71,10 +76,12 @@ __all__ = [
     "LogCleaner",
     "LogConfig",
     "LogManager",
+    "NewSegment",
     "OpenSegment",
     "PartitionLog",
     "ProducerStates",
     "ReadResult",
+    "Segment",
     "SegmentSource",
     "SegmentSync",
     "StoredSlice",
@@ -82,14 +89,18 @@ __all__ = [
     "TopicIdPartition",
     "Truncation",
     "Validated",
+    "check_segment",
     "closed_segments",
     "decode_aborted",
     "decode_metadata",
     "dump_file",
     "dump_journal_entry",
+    "encode_aborted",
     "is_log_file",
     "journal_entries",
     "limits_of",
+    "looks_compacted",
+    "offsets_text",
     "parse_directory_name",
     "read_by_topic_id",
     "read_checkpoint",

@@ -466,7 +466,7 @@ class LogAppender:
             self._segments.active.seal()
             self._log.mark_dirty()
             self._producers.take_snapshot(self._segments, self.written_end_offset)
-            self._segments.add_empty()
+            self._segments.add_empty(self.written_end_offset)
         except StorageError as error:
             self._drop_unjournalled(error)
             raise

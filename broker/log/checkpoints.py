@@ -293,6 +293,12 @@ class CheckpointFiles:
             if not log.is_closed and self.log_starts.get(key, 0) < log.log_start_offset:
                 self._set(disk, LOG_START_OFFSETS, self.log_starts, key, log.log_start_offset)
 
+    def forget_cleaned(self, disk: Disk, log: PartitionLog) -> None:
+        """Durably set the cleaner's offset of a log to 0."""
+        with self.lock:
+            if not log.is_closed:
+                self._lower(disk, CLEANER_OFFSETS, self.cleaned_until, (log.topic, log.partition), 0)
+
     def _lower(self, disk: Disk, name: str, offsets: dict[TopicPartition, int], key: TopicPartition, to: int) -> None:
         if offsets.get(key, 0) > to:
             self._set(disk, name, offsets, key, to)

@@ -44,6 +44,7 @@ from millstream.broker.log.segment import (
     scan_headers,
     verified_batches,
 )
+from millstream.broker.log.segment_check import DamageFound, ExpectedSegment, SegmentCheck
 from millstream.broker.log.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import BatchHeader
@@ -144,6 +145,7 @@ class Compaction:
         self._is_replicated = is_replicated
         self._segments = [s for s in log.segments[:-1] if s.base_offset < work.end_offset]
         self._segment_ends = [log.segment_end_offset(index) for index in range(len(self._segments))]
+        self._expected = [ExpectedSegment.of(log, segment) for segment in self._segments]
         self._truncations = log.segments.truncations
         self._config = log.config
         self._aborted = log.aborted_transactions(log.segments[0].base_offset, work.end_offset)
@@ -160,6 +162,10 @@ class Compaction:
         """Read, clean, write and sync. Raises StorageError, and then removes its partial files."""
         disk = Disk(self.log.disk.filesystem, 8)
         try:
+            # Checksums are not enough: with a wrong base offset, an old record could replace a newer one.
+            for segment, expected in zip(self._segments, self._expected, strict=True):
+                if damage := SegmentCheck(expected).run(disk):
+                    raise DamageFound(segment, damage)
             self._last_offsets |= {
                 stored.producer_id: (stored.producer_epoch, stored.last_offset)
                 for block in self._idle_producers

@@ -16,10 +16,11 @@ leftovers.
 from __future__ import annotations
 
 from millstream.broker.log.disk import Disk
-from millstream.broker.log.segment import LOG_SUFFIX, SEGMENT_SUFFIXES, scan_headers
+from millstream.broker.log.segment import LOG_SUFFIX, MARKER_SUFFIX, SEGMENT_SUFFIXES, scan_headers
 
 CLEANED_SUFFIX = ".cleaned"
 SWAP_SUFFIX = ".swap"
+DAMAGED_SUFFIX = ".damaged"
 
 
 def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[str]:
@@ -36,6 +37,8 @@ def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[s
                 disk.remove(f"{directory}/{name}")
             elif name.endswith(CLEANED_SUFFIX):
                 disk.rename(f"{directory}/{name}", f"{directory}/{name.removesuffix(CLEANED_SUFFIX)}{SWAP_SUFFIX}")
+        if covers and not undo and stem + MARKER_SUFFIX in names and stem + LOG_SUFFIX in names:
+            keep_damaged(disk, directory, int(stem))
         if not undo:
             finish_swap(disk, directory, int(stem))
     disk.sync_directory(directory)
@@ -48,6 +51,18 @@ def begin_swap(disk: Disk, directory: str, base_offset: int) -> None:
     for suffix in SEGMENT_SUFFIXES:
         disk.rename_if_exists(stem + suffix + CLEANED_SUFFIX, stem + suffix + SWAP_SUFFIX)
     disk.sync_directory(directory)
+
+
+def keep_damaged(disk: Disk, directory: str, base_offset: int) -> str:
+    """Between steps 1 and 2 of a repair: rename the old `.log` file to a name that no other one has, and return it."""
+    path = f"{directory}/{base_offset:020d}{LOG_SUFFIX}"
+    kept_path, number = path + DAMAGED_SUFFIX, 1
+    while disk.exists(kept_path):
+        number += 1
+        kept_path = f"{path}.{number}{DAMAGED_SUFFIX}"
+    disk.rename(path, kept_path)
+    disk.sync_directory(directory)
+    return kept_path
 
 
 def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:

@@ -6,8 +6,8 @@
     cleaner.finish(compaction)                           event loop: replaces segments, records the clean offset
 
 A log whose compaction fails is still served, but it grows. If the disk is full, the compaction is repeated when there
-is space for a copy of the log. If a segment is damaged, or a sync failed, it is not repeated until the next start. If
-the cleaned segments cannot be put in place, the log also rejects writes until then.
+is space for a copy of the log. If a segment is damaged, it is repeated after the repair. If a sync failed, it is not
+repeated until the next start. If the cleaned segments cannot be put in place, the log also rejects writes until then.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from millstream.broker.log.compaction import Cleanable, Compaction, cleanable
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.broker.log.partition_log import PartitionLog
+from millstream.broker.log.segment_check import DamageFound
 from millstream.wal import CorruptionError, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
@@ -75,7 +76,7 @@ class LogCleaner:
             for log in self._logs.logs.values()
             # The active segment is never compacted, so a log needs at least two segments.
             if log.config.compact and len(log.segments) >= 2 and not log.failure and log not in self._uncleanable
-            if log not in self._failed_ms or self._may_retry(log, now_ms)
+            if not log.segments.damaged and (log not in self._failed_ms or self._may_retry(log, now_ms))
         ]
 
     def _may_retry(self, log: PartitionLog, now_ms: int) -> bool:
@@ -89,6 +90,10 @@ class LogCleaner:
     def is_compacting(self, log: PartitionLog) -> bool:
         return self._running is not None and self._running.log is log
 
+    def start_over(self, log: PartitionLog) -> None:
+        """All of the log counts as not compacted, also after a crash. Raises StorageError."""
+        self._logs.files.forget_cleaned(self._logs.disk, log)
+
     def begin(self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool) -> Compaction:
         """`expiry_ms`: the time by which tombstones expire, see `ExpiryClock`. `is_replicated`: whether all replicas
         are in sync."""
@@ -99,6 +104,11 @@ class LogCleaner:
         compaction, self._running = self._running, None
         if log.is_closed or (compaction is not None and compaction.is_outdated):
             return  # its files changed while they were read: not a failure
+        if isinstance(error, DamageFound):
+            log.record_damage(error.segment, error.damage)
+            return
+        if log.segments.damaged:
+            return  # a check has found it in the meantime
         if isinstance(error, (CorruptionError, SyncFailed)):
             self._give_up(log, error)
             return

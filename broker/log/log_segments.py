@@ -13,8 +13,9 @@ from typing import overload
 
 from millstream.broker.log.disk import LogDisk
 from millstream.broker.log.indexes import AbortedTransaction
-from millstream.broker.log.segment import Segment
+from millstream.broker.log.segment import Damage, Segment
 from millstream.broker.log.stored_slices import StoredSlices
+from millstream.wal import CorruptionError
 
 # Remembered end positions of a log: as many consumers can read different parts without a lookup.
 POSITIONS_KEPT = 32
@@ -85,6 +86,7 @@ class LogSegments(Sequence[Segment]):
         "directory",
         "disk",
         "read_positions",
+        "replacements",
         "stored_slices",
         "truncations",
     )
@@ -93,6 +95,7 @@ class LogSegments(Sequence[Segment]):
         self.disk = disk
         self.directory = directory
         self.truncations = 0  # how often `truncate` was called; a segment may have other batches afterwards
+        self.replacements = 0  # how often `replace` was called
         self.read_positions = ReadPositions()
         self.stored_slices = StoredSlices(disk)
         # In order, because segments are added at the end. A plain list, because the threads of checkpoints read it.
@@ -149,6 +152,10 @@ class LogSegments(Sequence[Segment]):
             return len(segments) - 1
         return max(0, bisect_right(segments, offset, key=_base_offset) - 1)
 
+    def has(self, segment: Segment) -> bool:
+        """False if it was deleted or replaced."""
+        return self._segments[self.index_of(segment.base_offset)] is segment
+
     def aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
         """Returns the aborted transactions with records in [start_offset, end_offset), in the order of their first
         records. Some clients require this order."""
@@ -168,6 +175,25 @@ class LogSegments(Sequence[Segment]):
                     return found
         return found
 
+    # --- damage ----------------------------------------------------------------------------------------------------
+
+    @property
+    def damaged(self) -> list[Segment]:
+        return [segment for segment in self._segments if segment.damage]
+
+    def set_damage(self, segment: Segment, damage: Sequence[Damage]) -> None:
+        """From now on, reads omit these bytes, and no others. Raises StorageError if a restart would forget that."""
+        segment.damage = tuple(damage)
+        self.read_positions.clear()
+        if damage:
+            self.stored_slices.before_truncation(segment.log_path, damage[0].position)
+            self.disk.create(segment.marker_path)
+            self.disk.forget(segment.marker_path)
+            self.disk.sync_directory(self.directory)
+        else:
+            self.disk.forget(segment.log_path)  # somebody may have put another file in its place
+            self.disk.remove(segment.marker_path)
+
     # --- adding ----------------------------------------------------------------------------------------------------
 
     def add(self, segment: Segment) -> None:
@@ -176,12 +202,16 @@ class LogSegments(Sequence[Segment]):
         self._changed_segments[segment.base_offset] = segment
         self._directory_changed = True
 
-    def add_empty(self) -> None:
+    def add_empty(self, log_end_offset: int) -> None:
         """Create a segment that starts at the end of the last batch.
 
         That is the log's end, except after a truncation in an offset gap. Consecutive segments always join, so that
         recovery can detect a missing one; see recovery.py."""
-        segment = Segment(self.disk, self.directory, self.active.find_end_offset(), 0)
+        try:
+            base_offset = min(self.active.find_end_offset(), log_end_offset)
+        except CorruptionError:
+            base_offset = log_end_offset  # a header is damaged, which a check will find
+        segment = Segment(self.disk, self.directory, base_offset, 0)
         self.disk.create(segment.log_path)
         self.add(segment)
 
@@ -200,6 +230,8 @@ class LogSegments(Sequence[Segment]):
         """`offset` must not be below the first segment."""
         index = self.index_of(offset)
         segment = self._segments[index]
+        if (damage := segment.damage_at(offset)) is not None:
+            return TruncationPoint(index, damage.start_offset, damage.position)
         found = segment.find_batch(offset) if segment.size_bytes else None
         if found is None:
             return TruncationPoint(index, offset, segment.size_bytes)
@@ -262,7 +294,8 @@ class LogSegments(Sequence[Segment]):
         self.read_positions.clear()
 
     def replace(self, old: list[Segment]) -> None:
-        """Compaction has replaced the files of these neighbouring segments by those of one segment."""
+        """Compaction or a repair has replaced the files of these neighbouring segments by those of one segment."""
+        self.replacements += 1
         first = self._segments.index(old[0])
         new = Segment(self.disk, self.directory, old[0].base_offset)
         self._segments[first : first + len(old)] = [new]

@@ -4,7 +4,8 @@ The positions where reads ended are remembered. A consumer that continues there,
 neither an index lookup nor a scan. A few start positions are remembered too, for other followers and consumers that
 read the same records.
 
-The lengths and offsets of all batches in a slice are checked. As in Kafka, the client verifies their checksums.
+The lengths and offsets of all batches in a slice are checked. As in Kafka, the client verifies their checksums. A
+slice ends before a damage that is known, see segment_check.py.
 """
 
 from __future__ import annotations
@@ -68,6 +69,8 @@ def read(
     StorageError."""
     place = segments.read_positions.use(offset) or _locate(segments, offset)
     segment, position = place
+    if segment.damage:
+        segment.intact_bytes(position)  # also if the file has lost its last batches
     if position >= segment.size_bytes:
         # The remembered position was the end of a segment, or compaction removed everything after it. Continue in the
         # next segment.
@@ -75,7 +78,7 @@ def read(
         if following is None:
             return ReadResult(b"", offset)
         segment, position = following, 0
-    available = segment.size_bytes - position
+    available = segment.intact_bytes(position) if segment.damage else segment.size_bytes - position
     if available > max_bytes and not at_least_one_batch:
         # Often, other partitions have nearly filled the response. So check first whether the next batch fits.
         header = segments.disk.pread(segment.log_path, RECORD_BATCH_HEADER_SIZE, position)

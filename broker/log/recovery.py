@@ -9,6 +9,8 @@ If data below the recovery point is damaged or missing, no crash can explain it 
 partition then stays offline until the operator acts.
 
 An interrupted replacement of compacted segments is completed or undone first; see compaction_swap.py.
+
+Segments that were known to be damaged are checked again, so that their damaged batches are never read.
 """
 
 from __future__ import annotations
@@ -22,7 +24,15 @@ from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import METADATA_FILE, LogIdentity, read_copy_source
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
-from millstream.broker.log.segment import DELETED_SUFFIX, LOG_SUFFIX, SEGMENT_SUFFIXES, Segment
+from millstream.broker.log.segment import (
+    DELETED_SUFFIX,
+    LOG_SUFFIX,
+    MARKER_SUFFIX,
+    SEGMENT_SUFFIXES,
+    Segment,
+    segment_stem,
+)
+from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, is_truncated
 from millstream.broker.log.unsynced_tail import (
     GIVE_UP_OR_KEEP,
     LaterSegments,
@@ -84,7 +94,8 @@ def open_log(
     segments = [Segment(log_disk, directory, base) for base in _base_offsets(names)]
     if may_start_later and segments:
         log_start_offset = max(log_start_offset, segments[0].base_offset)
-    has_closed_size = _check_segments(identity, segments, log_start_offset, recovery_point, closed_bytes)
+    marked = {int(name[:20]) for name in names if name.endswith(MARKER_SUFFIX) and name[:20].isdigit()}
+    has_closed_size = _check_segments(identity, segments, log_start_offset, recovery_point, closed_bytes, marked)
     lacks_start = _lacks_start(identity, segments, log_start_offset, later_segments)
     _remove_leftovers(disk, directory, names)
     if not segments or lacks_start:
@@ -134,7 +145,18 @@ def open_log(
     )
     if has_changed:
         log.mark_dirty()  # otherwise the next checkpoint can skip this log
+    if marked:
+        _check_marked(log, marked)
     return log, verified
+
+
+def _check_marked(log: PartitionLog, marked: set[int]) -> None:
+    """`marked` are the base offsets of the segments that were damaged. They may be intact again."""
+    for segment in log.segments:
+        if segment.base_offset in marked:
+            log.record_damage(segment, SegmentCheck(ExpectedSegment.of(log, segment)).run(log.disk))
+    for base_offset in marked - {segment.base_offset for segment in log.segments.damaged}:
+        log.disk.remove(segment_stem(log.directory, base_offset) + MARKER_SUFFIX)
 
 
 def _check_segments(
@@ -143,6 +165,7 @@ def _check_segments(
     log_start_offset: int,
     recovery_point: int,
     closed_bytes: int | None,
+    marked: set[int],
 ) -> bool:
     """Remove deleted segments. Returns whether the others have the same size as at the last clean shutdown.
 
@@ -155,14 +178,17 @@ def _check_segments(
     found_bytes = 0 if closed_bytes is None else sum([segment.size_bytes for segment in segments])
     if found_bytes == closed_bytes:
         return True
-    _check_joins(identity, segments, log_start_offset, recovery_point)
+    _check_joins(identity, segments, log_start_offset, recovery_point, marked)
     if closed_bytes is not None and found_bytes < closed_bytes:
         raise _shrunk(identity, found_bytes, closed_bytes)
     return False
 
 
-def _check_joins(identity: LogIdentity, segments: list[Segment], log_start_offset: int, recovery_point: int) -> None:
-    """Raise CorruptionError if segments with synced records are missing, so that no log is served with a gap.
+def _check_joins(
+    identity: LogIdentity, segments: list[Segment], log_start_offset: int, recovery_point: int, marked: set[int]
+) -> None:
+    """Raise CorruptionError if segments with synced records are missing, so that no log is served with a gap. A segment
+    with a damaged header is added to `marked`.
 
     A log that was restarted at a higher offset first durably lowered its recovery point to 0. A recovery point above
     the log start offset therefore proves that these segments existed."""
@@ -174,7 +200,15 @@ def _check_joins(identity: LogIdentity, segments: list[Segment], log_start_offse
     for segment, following in pairwise(segments):
         if following.base_offset > recovery_point:
             return
-        end_offset = segment.find_end_offset()
+        if segment.base_offset in marked:
+            continue  # its check takes missing offsets for a damage
+        try:
+            end_offset = segment.find_end_offset()
+        except CorruptionError:
+            if is_truncated(segment, following.base_offset):
+                raise
+            marked.add(segment.base_offset)
+            continue
         if end_offset < following.base_offset:
             name = f"{end_offset:020d}{LOG_SUFFIX}"
             raise _missing(

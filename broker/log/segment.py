@@ -13,6 +13,7 @@ Invariant: `size_bytes` counts verified and written bytes. The file is never sho
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from millstream.broker.log.disk import Buffer, Disk
 from millstream.broker.log.indexes import (
@@ -34,6 +35,8 @@ TIME_INDEX_SUFFIX = ".timeindex"
 TRANSACTION_INDEX_SUFFIX = ".txnindex"
 # Suffix of files that retention deleted. They are removed after a delay.
 DELETED_SUFFIX = ".deleted"
+# An empty file with this suffix says that the segment was damaged. The next start checks it before it is read.
+MARKER_SUFFIX = ".needs-repair"
 SEGMENT_SUFFIXES = (TRANSACTION_INDEX_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, LOG_SUFFIX)
 
 # Bytes for each read of a header scan. Larger batches are skipped without reading their records.
@@ -48,19 +51,44 @@ IndexedBatch = tuple[int, int, int]
 # Index entries hold offsets relative to the base offset as int32.
 RELATIVE_OFFSET_MAX = 2**31 - 1
 
+# How many damaged ranges a message names.
+RANGES_NAMED_MAX = 3
+
 
 def segment_stem(directory: str, base_offset: int) -> str:
     return f"{directory}/{base_offset:020d}"
 
 
+class Damage(NamedTuple):
+    """Damaged bytes of a segment, and the offsets between the intact batches around them. The ends are exclusive."""
+
+    position: int
+    end_position: int
+    start_offset: int
+    end_offset: int
+
+
+def offsets_text(damage: Sequence[Damage]) -> str:
+    """For example "100 to 148, 300 to 348"."""
+    named = ", ".join(f"{each.start_offset} to {each.end_offset - 1}" for each in damage[:RANGES_NAMED_MAX])
+    return named if len(damage) <= RANGES_NAMED_MAX else f"{named} and others up to {damage[-1].end_offset - 1}"
+
+
+class KnownDamage(CorruptionError):
+    """A read has reached a damage that was found and logged before."""
+
+
 class Segment:
-    """A segment, identified by its base offset. `max_timestamp` is -1 if no record has a timestamp."""
+    """A segment, identified by its base offset. `max_timestamp` is -1 if no record has a timestamp.
+
+    `damage` is what the last check has found, in the order of the file. `LogSegments` sets it."""
 
     __slots__ = (
         "_bytes_since_entry",
         "_max_timestamp",
         "_size_bytes",
         "base_offset",
+        "damage",
         "disk",
         "log_path",
         "offset_index",
@@ -82,6 +110,7 @@ class Segment:
         self._bytes_since_entry = 0
         self._max_timestamp: int | None = None if size_bytes is None else NO_TIMESTAMP
         self.offset_of_max_timestamp = base_offset
+        self.damage: tuple[Damage, ...] = ()
 
     @property
     def size_bytes(self) -> int:
@@ -162,14 +191,45 @@ class Segment:
         return scan_headers(self.disk, self.log_path, position, self.size_bytes if end is None else end)
 
     def find_batch(self, offset: int) -> tuple[int, BatchHeader] | None:
-        """Returns the first batch that ends at or after `offset`, or None."""
-        return next((found for found in self.scan(self._start_for(offset)) if found[1].last_offset >= offset), None)
+        """Returns the first batch that ends at or after `offset`, or None. Raises KnownDamage."""
+        batches = self._intact_batches_around(offset) if self.damage else self.scan(self._start_for(offset))
+        return next((found for found in batches if found[1].last_offset >= offset), None)
+
+    def damage_at(self, offset: int) -> Damage | None:
+        return next((each for each in self.damage if each.start_offset <= offset < each.end_offset), None)
+
+    def intact_bytes(self, position: int) -> int:
+        """Returns how many bytes come before the next damage, or the end. Raises KnownDamage if there are none."""
+        for damage in self.damage:
+            if position < damage.position:
+                return damage.position - position
+            if position < damage.end_position or position == damage.position:
+                raise self._known(damage)
+        return self.size_bytes - position
+
+    def _intact_batches_around(self, offset: int) -> Iterator[tuple[int, BatchHeader]]:
+        if (damage := self.damage_at(offset)) is not None:
+            raise self._known(damage)
+        start = max([each.end_position for each in self.damage if each.end_offset <= offset], default=0)
+        end = min([each.position for each in self.damage if each.end_offset > offset], default=self.size_bytes)
+        indexed = self.trusted_start(offset)
+        return self.scan(indexed if start <= indexed < end else start, end)
+
+    def _known(self, damage: Damage) -> KnownDamage:
+        return KnownDamage(
+            f"the offsets {damage.start_offset} to {damage.end_offset - 1} in {self.log_path} are damaged"
+        )
+
+    def _after_damage(self, position: int) -> int:
+        return max(position, self.damage[-1].end_position) if self.damage else position
 
     def _start_for(self, offset: int) -> int:
         """Returns the position of a batch at or before `offset` from the index. A wrong index is rebuilt."""
         last_offset, position = self.offset_index.floor(offset)
         if position == 0 or self._is_batch_start(position, last_offset):
             return position
+        if self.damage:
+            return 0
         self.rebuild_indexes()
         return self.offset_index.floor(offset)[1]
 
@@ -193,6 +253,7 @@ class Segment:
     def truncate_to(self, offset: int, position: int) -> None:
         """Truncate the file at `position`, the start of the batch that contains `offset`, and truncate the indexes."""
         self.disk.truncate(self.log_path, position)
+        self.damage = tuple(each for each in self.damage if each.position < position)
         self._size_bytes = position
         self.offset_index.truncate_to(offset)
         self.time_index.truncate_to(offset)
@@ -204,7 +265,7 @@ class Segment:
     def _refresh_max_timestamp(self, position: int) -> None:
         """Set the largest timestamp from the time index and the batches after `position`."""
         max_timestamp, offset_of_max = self.time_index.last()
-        for _, header in self.scan(position):
+        for _, header in self.scan(self._after_damage(position)):
             if header.max_timestamp > max_timestamp:
                 max_timestamp, offset_of_max = header.max_timestamp, header.last_offset
         self._max_timestamp, self.offset_of_max_timestamp = max_timestamp, offset_of_max
@@ -230,8 +291,10 @@ class Segment:
 
         Reads the headers after the last index entry. Raises CorruptionError if they do not lead to the end of the file.
         """
-        end_offset = self.base_offset
-        for _, header in self.scan(self.trusted_start(self.base_offset + RELATIVE_OFFSET_MAX)):
+        end_offset = self.damage[-1].end_offset if self.damage else self.base_offset
+        for _, header in self.scan(self._after_damage(self.trusted_start(self.base_offset + RELATIVE_OFFSET_MAX))):
+            if header.base_offset < end_offset:
+                raise CorruptionError(f"{self.log_path} is damaged: two batches have the offset {header.base_offset}")
             end_offset = header.next_offset
         return end_offset
 
@@ -252,8 +315,13 @@ class Segment:
         self.time_index.seal()
 
     @property
+    def marker_path(self) -> str:
+        return self.stem + MARKER_SUFFIX
+
+    @property
     def paths(self) -> list[str]:
-        return [self.stem + suffix for suffix in SEGMENT_SUFFIXES]
+        paths = [self.stem + suffix for suffix in SEGMENT_SUFFIXES]
+        return [*paths, self.marker_path] if self.damage else paths
 
 
 def build_indexes(

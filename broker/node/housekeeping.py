@@ -294,6 +294,22 @@ class Housekeeping:
         partition = self._partitions.find_by_id(log.topic_id, log.partition)
         return partition.high_watermark if partition is not None else 0
 
+    # --- repairs: see `SegmentUpkeep` --------------------------------------------------------------------------
+
+    def changing_files(self) -> AbstractContextManager[bool]:
+        return self._changing_files()
+
+    async def prepare_replacement(self, log: PartitionLog) -> None:
+        if self._cleaner.is_compacting(log):
+            async with self._compaction_lock:
+                pass  # no other compaction of a damaged log begins
+        async with self._checkpoint_lock:
+            if log.is_dirty:
+                await self._sync(self._logs.begin_checkpoint_steps(0, [log]))
+
+    def compact_again(self, log: PartitionLog) -> None:
+        self._cleaner.start_over(log)
+
     # --- offline partitions, descriptors, deletion ---------------------------------------------------------------
 
     async def _open_offline(self) -> None:

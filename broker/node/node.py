@@ -401,6 +401,7 @@ class Node:
             identity=self._identity,
             quotas=quotas,
             health=self._health,
+            log_checks=self._partition_services.log_checks,
             security_between_brokers=self._security.security_of_brokers,
             state=self._state,
             authorizer=authorizer,
@@ -431,6 +432,7 @@ class Node:
             changing_files=self._lock.changing_files,
             copied_end_offset=self._partition_services.copied_end_offset,
         )
+        self._partition_services.log_checks.use(self._housekeeping)
         registry = self._coordinators.schema_registry
         apis = APIS if registry is None else self._serve_schema_registry(registry)
         self._telemetry = build_telemetry(self._core)

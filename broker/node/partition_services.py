@@ -11,7 +11,7 @@ from millstream.broker import replication
 from millstream.broker.durability import Committer, durability_of
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.health.findings import Finding
-from millstream.broker.health.replicas import stalled_findings
+from millstream.broker.health.replicas import damage_findings, stalled_findings
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.optional_parts import build_tiering
@@ -25,7 +25,7 @@ from millstream.broker.partition import (
     TruncationQueue,
 )
 from millstream.broker.platform.core_sharing import new_follower
-from millstream.broker.replication import Replication
+from millstream.broker.replication import LogChecks, Replication
 
 
 class PartitionServices:
@@ -71,6 +71,13 @@ class PartitionServices:
         self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)
         self.table.truncate_with(self._truncation_queue.add)
         self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, loop=loop)
+        self.log_checks = LogChecks(
+            config=dynamic_config.current,
+            connect=metadata.connection_to,
+            partitions=self.table,
+            publisher=publisher,
+            loop=loop,
+        )
         self._replication = Replication(
             config=dynamic_config.current,
             connect=metadata.connection_to,
@@ -80,6 +87,7 @@ class PartitionServices:
             high_watermarks=storage.high_watermarks,
             loop=loop,
             throttle=self.new_throttle(replication.FOLLOWER),
+            on_damage=self.log_checks.leader_sent_damage,
         )
         self._replication.on_unreachable_leaders(metadata.lifecycle.report_unreachable_leaders)
         self.tiering = build_tiering(core, self.table, metadata)
@@ -101,16 +109,19 @@ class PartitionServices:
 
     def findings(self) -> Iterator[Finding]:
         """What is wrong with the open replicas."""
+        yield from damage_findings(self.table.node_id, self.log_checks.problems())
         yield from stalled_findings(self.table.node_id, self._replication.stalled)
 
     def start_replication(self, background: BackgroundTasks) -> None:
         """Copy records to other brokers, and to the object store if there is one."""
         self._replication.start(background)
+        self.log_checks.start(background)
         if self.tiering is not None:
             self.tiering.start(background)
 
     async def stop(self) -> None:
         """Stop replication and the worker threads, and write the remaining records."""
+        await self.log_checks.stop()
         if self.tiering is not None:
             await self.tiering.stop()
         await self._directory_sync.stop()  # before those whose batches wait for it

@@ -502,20 +502,26 @@ class Partition:
         Raises KafkaError OFFSET_OUT_OF_RANGE if `offset` is outside the log."""
         log, high_watermark = self.log, self.high_watermark
         last_stable_offset = log.last_stable_offset(high_watermark)
-        records = log.read(
-            offset,
-            max_bytes=max_bytes,
-            max_offset=last_stable_offset if isolation is IsolationLevel.READ_COMMITTED else high_watermark,
-            at_least_one_batch=at_least_one_batch,
-            stored_bytes_min=stored_bytes_min,
-        )
+        try:
+            records = log.read(
+                offset,
+                max_bytes=max_bytes,
+                max_offset=last_stable_offset if isolation is IsolationLevel.READ_COMMITTED else high_watermark,
+                at_least_one_batch=at_least_one_batch,
+                stored_bytes_min=stored_bytes_min,
+            )
+        except KafkaError as error:
+            if error.code is ErrorCode.CORRUPT_MESSAGE and (self.leading is None or self.leading.followers):
+                # Clients retry after this error, so they wait for the repair. The other one would end many programs.
+                raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.message) from error
+            raise
         log_start_offset = log.log_start_offset if self._copied_range is None else self.log_start_offset
         return PartitionRead(records, high_watermark, last_stable_offset, log_start_offset)
 
     def read_as_replica(self, offset: int, *, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
         """Read for a follower: all records that are in the journal, committed or not. Raises KafkaError."""
-        self._leader()
-        return self.log.read(
+        is_catching_up = offset < self._leader().committed.progress
+        return (self.log.read_for_copy if is_catching_up else self.log.read)(
             offset,
             max_bytes=max_bytes,
             max_offset=self.log.journalled_end_offset,

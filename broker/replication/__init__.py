@@ -1,7 +1,10 @@
-"""Replication: fetchers for the partitions that this broker follows, and changes of in-sync sets where it leads."""
+"""Replication: fetchers for the partitions that this broker follows, changes of in-sync sets where it leads, and
+repairs of damaged segments."""
 
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, FetcherLimits
+from millstream.broker.replication.log_checks import LogChecks, damaged_offsets
+from millstream.broker.replication.repair import read_replica
 from millstream.broker.replication.replication import Replication
 from millstream.broker.replication.throttle import FOLLOWER, LEADER, ReplicationThrottle, ThrottleSettings
 
@@ -12,7 +15,10 @@ __all__ = [
     "FetchSessionHandler",
     "Fetcher",
     "FetcherLimits",
+    "LogChecks",
     "Replication",
     "ReplicationThrottle",
     "ThrottleSettings",
+    "damaged_offsets",
+    "read_replica",
 ]

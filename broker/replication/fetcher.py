@@ -80,6 +80,10 @@ class Peer(Protocol):
 FindEarlierRecords = Callable[[Partition, int], Awaitable[EarlierRecords | None]]
 
 
+# (partition, leader id): what the leader has after the end of this log is damaged.
+OnDamage = Callable[[Partition, int], None]
+
+
 class Followed:
     """One partition of a fetcher, and the state of its fetches."""
 
@@ -145,8 +149,10 @@ class Fetcher:
         throttle: ReplicationThrottle | None = None,
         earlier_records: FindEarlierRecords | None = None,
         copied_records_of: Callable[[Partition], CopiedRecords] | None = None,
+        on_damage: OnDamage | None = None,
     ) -> None:
         """`copied_records_of`: if all partitions are copies of mirrors."""
+        self._on_damage = on_damage
         self._throttle = throttle
         self._copied_records_of = copied_records_of
         self._copying: set[asyncio.Task[None]] = set()
@@ -416,6 +422,9 @@ class Fetcher:
             if data.records:
                 self._append(followed, data.records)
         except (KafkaError, StorageError) as error:
+            is_damaged = isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE
+            if is_damaged and self._on_damage is not None:
+                self._on_damage(followed.partition, self.leader_id)
             self._back_off(followed, str(error))
             return False
         followed.failures = 0

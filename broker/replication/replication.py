@@ -20,7 +20,7 @@ from millstream.broker.partition import (
     high_watermarks_of,
 )
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler, PartitionKey
-from millstream.broker.replication.fetcher import Fetcher, FetcherLimits, FindEarlierRecords, Peer
+from millstream.broker.replication.fetcher import Fetcher, FetcherLimits, FindEarlierRecords, OnDamage, Peer
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.wal import StorageError
@@ -36,6 +36,8 @@ COPIED_BYTES_MAX = 4 * 1024 * 1024
 CHECK_INTERVAL_S = 0.5
 # How often followers check that they make progress, at most.
 PROGRESS_CHECK_S = 5.0
+# A follower is stalled after this time without progress, or after replica.lag.time.max.ms if that is shorter.
+STALLED_S_MAX = 30.0
 # How many partitions are checked in one event-loop iteration.
 PARTITIONS_PER_STEP = 500
 
@@ -55,6 +57,7 @@ class Replication:
         high_watermarks: HighWatermarkCheckpoint,
         loop: asyncio.AbstractEventLoop,
         throttle: ReplicationThrottle | None = None,
+        on_damage: OnDamage | None = None,
     ) -> None:
         """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener."""
         self._config = config
@@ -64,6 +67,7 @@ class Replication:
         self._high_watermarks = high_watermarks
         self._loop = loop
         self._throttle = throttle
+        self._on_damage = on_damage
         self._node_id = partitions.node_id
         self._fetchers: dict[tuple[int, int], Fetcher] = {}
         self._fetcher_of: dict[PartitionKey, Fetcher] = {}
@@ -138,6 +142,7 @@ class Replication:
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,
                 copied_records_of=partial(CopiedRecords, host=self._partitions) if number == COPIES else None,
+                on_damage=self._on_damage,
             )
         return fetcher
 
@@ -194,7 +199,7 @@ class Replication:
         self._find_stalled()
 
     def _find_stalled(self) -> None:
-        limit_s = self._config().replica_lag_time_max_ms / 1000
+        limit_s = min(self._config().replica_lag_time_max_ms / 1000, STALLED_S_MAX)
         if self._loop.time() - self._progress_checked_s < min(PROGRESS_CHECK_S, limit_s / 2):
             return
         self._progress_checked_s = self._loop.time()

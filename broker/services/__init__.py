@@ -25,6 +25,7 @@ from millstream.broker.metadata_log import MemberAddresses, RaftQuorum
 from millstream.broker.network import ClientQuotas, NodeUsers, PeerConnection
 from millstream.broker.partition import LargeBatches, PartitionTable
 from millstream.broker.platform.clock import Clock
+from millstream.broker.replication import LogChecks
 from millstream.broker.security import Authorizer
 from millstream.broker.security.client import ClientSecurity
 from millstream.broker.services.all_topics import AllTopics
@@ -76,6 +77,7 @@ class Services:
     identity: ClusterIdentity
     quotas: ClientQuotas
     health: NodeHealth
+    log_checks: LogChecks
     # None if everybody may do everything.
     authorizer: Authorizer | None = None
     # Carries out a command of client/mirrors.py, and returns the result as JSON. Its package is imported when it is

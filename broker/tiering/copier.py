@@ -23,7 +23,7 @@ import msgspec
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, closed_segments
+from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, check_segment, closed_segments
 from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment, is_internal
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
@@ -86,11 +86,14 @@ class Copier:
         if not is_copied(partition) or log.failure or log.active.base_offset <= copies.end_offset:
             return None
         for source in closed_segments(log, max(copies.end_offset, log.log_start_offset), partition.last_stable_offset):
-            return source if is_due(source, log.config, self._clock.now_ms()) else None
+            return source if not source.segment.damage and is_due(source, log.config, self._clock.now_ms()) else None
         return None
 
     async def copy(self, leadership: Leadership, copies: RemoteLog, source: SegmentSource) -> None:
         """Raises KafkaError, ObjectStoreError or StorageError."""
+        # All replicas delete their files after the copy, so nothing could repair it.
+        if not await check_segment(source.log, source.segment) or source.segment.damage:
+            return
         start_offset = max(copies.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
         segment = RemoteSegment(
             segment_id=self._rng.randbytes(16),

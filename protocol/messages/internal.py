@@ -11,6 +11,8 @@ RemoteLog (10004): the leader of a partition reports to the active controller wh
     it deletes there.
 Mirrors (10005): a command about mirrors from `millstream mirrors`, or a question of another node, as JSON.
 MirrorChange (10006): a node asks the active controller to change a mirror, or reports what it has done.
+CheckLog (10007): `millstream partitions check` or another node asks a broker to check one segment for damage.
+ReadReplica (10008): a broker asks another replica for batches that are damaged on its own disk.
 
 On each connection a node first requests the other node's versions (ApiVersions, on the controller listener). It then
 uses the newest version that both support. Old versions must remain here as long as a cluster may contain nodes that
@@ -35,6 +37,7 @@ from millstream.protocol.schema import (
     Request,
     Response,
     String,
+    Struct,
     Uint16,
     Uuid,
     field,
@@ -156,3 +159,53 @@ class MirrorChangeResponse(Response, api=PrivateApiKey.MIRROR_CHANGE, versions=(
     metadata_offset: Int64 = -1
     # What was refused, with the reason: names and sentences, as MessagePack.
     refusals: Bytes = b""
+
+
+class CheckLogRequest(Request, api=PrivateApiKey.CHECK_LOG, versions=(0, 0)):
+    topic_id: Uuid = field()
+    partition: Int32 = -1
+    # The segment with this offset is checked.
+    offset: Int64 = 0
+    # Another node has received a damaged batch. The response does not wait for the check.
+    is_report: Boolean = False
+    # Remove damaged batches that no replica has.
+    gives_up: Boolean = False
+
+
+class DamagedOffsets(Struct):
+    start_offset: Int64 = -1
+    end_offset: Int64 = -1
+
+
+class CheckLogResponse(Response, api=PrivateApiKey.CHECK_LOG, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    path: String = ""
+    size_bytes: Int64 = 0
+    # Where the next segment begins. -1 after the last one.
+    next_offset: Int64 = -1
+    damage: Array[DamagedOffsets] = field()
+    # Why the damage is not repaired. Empty if it is.
+    problem: String = ""
+
+
+class ReadReplicaRequest(Request, api=PrivateApiKey.READ_REPLICA, versions=(0, 0)):
+    topic_id: Uuid = field()
+    partition: Int32 = -1
+    offset: Int64 = -1
+    # Exclusive. The replica must have all offsets before it.
+    end_offset: Int64 = -1
+
+
+class ReadReplicaResponse(Response, api=PrivateApiKey.READ_REPLICA, versions=(0, 0)):
+    error_code: Int16 = 0
+    error_message: NullableString = None
+    high_watermark: Int64 = -1
+    # Changes when the replica is compacted, repaired or truncated.
+    files_version: Int64 = 0
+    # Whether the replica knows of a damage anywhere in its log.
+    is_damaged: Boolean = False
+    # The next whole batches. Empty if there are no more between the two offsets.
+    records: Bytes = b""
+    # Entries of a transaction index, for the markers among the batches.
+    aborted_transactions: Bytes = b""

@@ -9,7 +9,7 @@ from graphlib import CycleError, TopologicalSorter
 import pytest
 
 from millstream.broker.cli.commands import SUMMARIES, location_of
-from millstream.broker.handlers import CONTROLLER_VERSIONS, VERSIONS, module_of
+from millstream.broker.handlers import CONTROLLER_VERSIONS, PRIVATE_VERSIONS, VERSIONS, module_of
 from millstream.protocol.messages import REQUESTS
 from style.source_files import PACKAGES, ROOT, SourceFile, product_files, script_files
 
@@ -33,7 +33,7 @@ def test_every_module_has_a_docstring() -> None:
 
 def test_every_installed_module_is_imported() -> None:
     imports = imports_of_modules([*product_files(), *script_files()])
-    of_apis = {module_of(key).__name__ for key in (*VERSIONS, *CONTROLLER_VERSIONS)} | {
+    of_apis = {module_of(key).__name__ for key in (*VERSIONS, *CONTROLLER_VERSIONS, *PRIVATE_VERSIONS)} | {
         request.__module__ for request in REQUESTS.values()
     }
     of_commands = {location_of(name)[0] for name in SUMMARIES}

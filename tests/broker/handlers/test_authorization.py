@@ -146,6 +146,8 @@ DENIED: dict[int, ErrorCode | None] = {
     PrivateApiKey.REMOTE_LOG: CLUSTER,
     PrivateApiKey.MIRRORS: CLUSTER,
     PrivateApiKey.MIRROR_CHANGE: CLUSTER,
+    PrivateApiKey.CHECK_LOG: CLUSTER,
+    PrivateApiKey.READ_REPLICA: CLUSTER,
 }
 # Where the oldest version differs.
 DENIED_AT_FIRST: dict[int, ErrorCode | None] = {

@@ -94,13 +94,14 @@ def test_compaction_is_repeated_when_the_disk_has_space_again(caplog: pytest.Log
     assert on_disk.compact(NOW_MS + RETRY_MS)
 
 
-def test_damaged_log_is_not_compacted_again(caplog: pytest.LogCaptureFixture) -> None:
+def test_damaged_log_is_not_compacted_until_it_is_repaired(caplog: pytest.LogCaptureFixture) -> None:
     on_disk = compactible()
     fill(on_disk, keys=5, rounds=10)
     on_disk.disk.content(on_disk.log.segments[0].log_path)[-1] ^= 1
     assert not on_disk.compact(NOW_MS)
     assert not on_disk.compact(NOW_MS + RETRY_MS)
-    assert caplog.text.count("is disabled until this node is restarted") == 1
+    assert caplog.text.count("found damaged bytes in") == 1
+    assert on_disk.log.segments.damaged == [on_disk.log.segments[0]]
 
 
 def test_compaction_does_not_change_the_active_segment() -> None:

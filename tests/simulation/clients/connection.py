@@ -10,13 +10,12 @@ from millstream.broker.event_loop.background import shared
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.framing import FrameSplitter, frame
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
-from millstream.protocol.messages import REQUESTS, RESPONSES
+from millstream.protocol.messages import RESPONSES
 
 Address = tuple[str, int]
 
 CONNECT_TIMEOUT_S = 2.0
 FRAME_BYTES_MAX = 16 * 1024 * 1024
-_KEY_OF: dict[type, ApiKey] = {message: key for key, message in REQUESTS.items()}
 
 
 class Disconnected(Exception):
@@ -75,7 +74,7 @@ class Connection(asyncio.Protocol):
         """Raises NeverSent if the connection has ended."""
         if self._transport is None:
             raise NeverSent("the connection has ended")
-        key = _KEY_OF[type(request)]
+        key = request.__schema__.api
         self._correlation_id += 1
         header = encode_request_header(RequestHeader(key, version, self._correlation_id, self.client_id))
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()

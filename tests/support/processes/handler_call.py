@@ -55,6 +55,7 @@ def services_of(node: MetadataNode) -> Services:
         identity=node.identity,
         quotas=ClientQuotas(SystemClock()),
         health=absent,
+        log_checks=absent,
     )
 
 

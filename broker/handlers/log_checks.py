@@ -1,0 +1,57 @@
+"""Checks and repairs of damaged segments. Each function has the name of its API.
+
+| API | key | |
+|---|---|---|
+| CheckLog | 10007 | `millstream partitions check`, or the report of a node that has received a damaged batch |
+| ReadReplica | 10008 | a node asks for batches that are damaged on its own disk |
+"""
+
+from __future__ import annotations
+
+from millstream.broker.replication import read_replica as read_batches
+from millstream.broker.request import RequestContext
+from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION
+from millstream.broker.services import Services
+from millstream.broker.services.access import require
+from millstream.broker.services.locating import find_by_id
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.internal import (
+    CheckLogRequest,
+    CheckLogResponse,
+    DamagedOffsets,
+    ReadReplicaRequest,
+    ReadReplicaResponse,
+)
+from millstream.wal import StorageError
+
+
+async def check_log(services: Services, context: RequestContext, request: CheckLogRequest) -> CheckLogResponse:
+    """A report is answered at once. Otherwise, the response waits for the check of one segment and for its repair."""
+    require(services, context, CLUSTER_ACTION if request.is_report else ALTER_CLUSTER)
+    partition = find_by_id(services, request.topic_id, request.partition)
+    if request.is_report:
+        partition.log.suspect(request.offset)
+        return CheckLogResponse()
+    try:
+        checked = await services.log_checks.check_now(partition, request.offset, gives_up=request.gives_up)
+    except StorageError as error:
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
+    return CheckLogResponse(
+        path=checked.path,
+        size_bytes=checked.size_bytes,
+        next_offset=checked.next_offset,
+        damage=[DamagedOffsets(start_offset=each.start_offset, end_offset=each.end_offset) for each in checked.damage],
+        problem=checked.problem,
+    )
+
+
+def read_replica(services: Services, context: RequestContext, request: ReadReplicaRequest) -> ReadReplicaResponse:
+    """Any replica answers, whatever its role. As for the fetch of a follower, only brokers may ask."""
+    require(services, context, CLUSTER_ACTION)
+    if context.session.listener_name != services.config.inter_broker_listener_name:
+        raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "only the listener for brokers serves this request")
+    partition = find_by_id(services, request.topic_id, request.partition)
+    try:
+        return read_batches(partition, request.offset, request.end_offset)
+    except StorageError as error:
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error

@@ -1,0 +1,366 @@
+"""Finds damaged bytes in a segment.
+
+The checksum of a batch does not cover its first 21 bytes, so each of their fields has its own check:
+
+| field | is damaged if |
+|---|---|
+| base offset | the batch overlaps a neighbour or leaves its segment, or a closed segment ends before the next one |
+| length, checksum | the checksum of the other bytes differs |
+| leader epoch | the log's leader epochs have another one at this offset |
+| magic | it is not 2 |
+
+Bytes that the disk cannot read, or that the file has lost, are damaged too. A wrong base offset is not found if the
+batch stays within a gap that compaction has left.
+"""
+
+from __future__ import annotations
+
+import errno
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from operator import itemgetter
+from typing import Protocol
+
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.log.disk import Disk, LogDisk
+from millstream.broker.log.leader_epochs import LeaderEpochs
+from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.log_segments import LogSegments
+from millstream.broker.log.reading import ReadResult
+from millstream.broker.log.segment import Damage, Segment
+from millstream.checksum import crc32c
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, iterate_batches, peek_batch_header
+from millstream.wal import CorruptionError, StorageError
+
+# The limits of one step. It holds the interpreter's lock for less than a millisecond.
+STEP_BYTES = 256 * 1024
+STEP_BATCHES = 128
+# What a disk loses at once.
+PAGE_BYTES = 4096
+
+# How many batches with an unexpected leader epoch one read checks. With more, the expectation is wrong.
+DOUBTED_MAX = 4
+
+MAGIC_POSITION = 16
+CHECKED_FROM = 21
+
+
+class CheckedLog(Protocol):
+    """What a check needs from its log. `PartitionLog` implements it."""
+
+    config: LogConfig
+    disk: LogDisk
+    segments: LogSegments
+
+    @property
+    def leader_epochs(self) -> LeaderEpochs: ...
+
+    def segment_end_offset(self, index: int) -> int: ...
+
+    def record_damage(self, segment: Segment, damage: Sequence[Damage]) -> None: ...
+
+
+class DamageFound(CorruptionError):
+    """A check on a worker thread has found damage, which the log does not know yet."""
+
+    def __init__(self, segment: Segment, damage: Sequence[Damage]) -> None:
+        super().__init__(f"{segment.log_path} is damaged at byte {damage[0].position}")
+        self.segment = segment
+        self.damage = damage
+
+
+@dataclass(frozen=True, slots=True)
+class ExpectedSegment:
+    """What a log knows of a segment without reading it. `epochs` are pairs of leader epoch and start offset."""
+
+    path: str
+    size_bytes: int
+    base_offset: int
+    end_offset: int
+    is_closed: bool
+    is_compacted: bool
+    epochs: Sequence[tuple[int, int]]
+
+    @classmethod
+    def of(cls, log: CheckedLog, segment: Segment) -> ExpectedSegment:
+        """Call it on the event loop. Raises StorageError."""
+        try:
+            epochs = log.leader_epochs.entries
+        except CorruptionError:
+            epochs = []  # their file is missing, and the damage keeps the log from restoring them
+        end_offset = log.segment_end_offset(log.segments.index_of(segment.base_offset))
+        is_closed = segment is not log.segments.active
+        return cls(
+            segment.log_path, segment.size_bytes, segment.base_offset, end_offset, is_closed, log.config.compact, epochs
+        )
+
+    def epoch_of(self, offset: int) -> int:
+        """-1 if it is not known."""
+        index = bisect_right(self.epochs, offset, key=itemgetter(1))
+        return self.epochs[index - 1][0] if index else -1
+
+    def has_epoch(self, header: BatchHeader) -> bool:
+        """Whether the batch has the leader epoch of its offsets, as far as both are known."""
+        epoch, expected = header.partition_leader_epoch, self.epoch_of(header.last_offset)
+        return epoch == expected or -1 in (epoch, expected)
+
+
+class SegmentCheck:
+    """One pass over a segment, in steps that may run on any thread. `damage` is complete when `is_done`."""
+
+    def __init__(self, expected: ExpectedSegment, position: int = 0, offset: int = 0) -> None:
+        """`position` is that of the first batch to check, and `offset` its base offset."""
+        self.damage: list[Damage] = []
+        self.position = position
+        self.is_done = False
+        self._expected = expected
+        # The end of the last intact batch.
+        self._next_offset = max(offset, expected.base_offset)
+        # Where the damage began, while the check looks for the next intact batch.
+        self._damaged_from: int | None = None
+        # The last batch, if a gap comes before it: its position, the start of the gap, and its number of offsets.
+        self._after_gap: tuple[int, int, int] | None = None
+        # The leader epoch of the last batch, if the log expected another one.
+        self._unexpected_epoch: int | None = None
+        self._chunk, self._chunk_start = b"", 0
+
+    @property
+    def has_found_damage(self) -> bool:
+        """Also if its end is not known yet."""
+        return bool(self.damage) or self._damaged_from is not None
+
+    def run(self, disk: Disk) -> list[Damage]:
+        """Do all steps. Raises StorageError."""
+        while not self.is_done:
+            self.step(disk)
+        return self.damage
+
+    def step(self, disk: Disk, batches_max: int = STEP_BATCHES) -> None:
+        """Raises StorageError if the file cannot be opened."""
+        limit = min(self.position + STEP_BYTES, self._expected.size_bytes)
+        for _ in range(batches_max):
+            if self.position >= limit:
+                break
+            header = self._intact_header(disk, self.position)
+            if header is not None and header.base_offset >= self._next_offset:
+                self._accept(header)
+            elif header is not None:
+                self._overlap(header)
+            else:
+                self._skip_damage(disk)
+        if self.position >= self._expected.size_bytes:
+            self._finish()
+
+    def _accept(self, header: BatchHeader) -> None:
+        base_offset = header.base_offset
+        if self._damaged_from is not None:
+            self.damage.append(Damage(self._damaged_from, self.position, self._next_offset, base_offset))
+            self._damaged_from = None
+        has_gap = base_offset > self._next_offset
+        self._after_gap = (self.position, self._next_offset, header.last_offset_delta + 1) if has_gap else None
+        self._next_offset = header.next_offset
+        self.position += header.size_bytes
+
+    def _overlap(self, header: BatchHeader) -> None:
+        """This batch or the one before it has a wrong base offset. That one is right if no gap comes before it."""
+        after_gap = self._after_gap
+        self._doubt_last_batch()
+        if after_gap is not None and header.base_offset == after_gap[1] + after_gap[2]:
+            self._accept(header)  # the one before it fits exactly between its neighbours
+        else:
+            self.position += header.size_bytes
+
+    def _doubt_last_batch(self) -> None:
+        """Begin a damage here, or at the last batch if a gap comes before that."""
+        if self._after_gap is not None:
+            self._damaged_from, self._next_offset, _ = self._after_gap
+            self._after_gap = None
+            if self.damage and self.damage[-1].end_position == self._damaged_from:
+                self._damaged_from = self.damage.pop().position
+        elif self._damaged_from is None:
+            self._damaged_from = self.position
+
+    def _skip_damage(self, disk: Disk) -> None:
+        """Continue at the next intact batch, or after the bytes that were searched for one."""
+        if self._damaged_from is None:
+            # Nothing confirms the offsets of a batch between a gap and a damage.
+            self._doubt_last_batch()
+            header, size_bytes = self._header(disk, self.position), self._expected.size_bytes
+            end = 0 if header is None else self.position + header.size_bytes
+            if end and (end == size_bytes or self._intact_header(disk, end) is not None):
+                self.position = end
+                return
+        start = self.position + 1
+        data = bytes(self._read(disk, start, STEP_BYTES))
+        at = data.find(b"\x02", MAGIC_POSITION)
+        while at >= 0 and not self._continues_at(disk, start + at - MAGIC_POSITION):
+            at = data.find(b"\x02", at + 1)
+        self.position = start + (at - MAGIC_POSITION if at >= 0 else max(0, len(data) - MAGIC_POSITION))
+
+    def _continues_at(self, disk: Disk, position: int) -> bool:
+        """The value of a record can contain a batch. But then no header follows it."""
+        header = self._intact_header(disk, position)
+        if header is None or header.base_offset < self._next_offset:
+            return False
+        end = position + header.size_bytes
+        return end == self._expected.size_bytes or self._header(disk, end) is not None
+
+    def _finish(self) -> None:
+        expected = self._expected
+        if self._damaged_from is None and expected.is_closed and self._next_offset < expected.end_offset:
+            self._doubt_last_batch()
+        if self._damaged_from is not None:
+            self.damage.append(Damage(self._damaged_from, expected.size_bytes, self._next_offset, expected.end_offset))
+        self.is_done, self._chunk = True, b""
+
+    # --- one batch -------------------------------------------------------------------------------------------------
+
+    def _header(self, disk: Disk, position: int) -> BatchHeader | None:
+        """None unless a batch that fits into this segment begins here."""
+        try:
+            header = peek_batch_header(self._read(disk, position, RECORD_BATCH_HEADER_SIZE))
+        except KafkaError:
+            return None
+        return header if position + header.size_bytes <= self._expected.size_bytes else None
+
+    def _intact_header(self, disk: Disk, position: int) -> BatchHeader | None:
+        header, expected = self._header(disk, position), self._expected
+        if (
+            header is None
+            or header.base_offset < 0
+            or not header.base_offset < header.next_offset <= expected.end_offset
+        ):
+            return None
+        crc, end = 0, position + header.size_bytes
+        for start in range(position + CHECKED_FROM, end, STEP_BYTES):
+            crc = crc32c(self._read(disk, start, min(STEP_BYTES, end - start)), crc)
+        if crc != header.crc:
+            return None
+        if expected.has_epoch(header):
+            self._unexpected_epoch = None
+        elif self._is_epoch_confirmed(header, self._header(disk, end)):
+            self._unexpected_epoch = header.partition_leader_epoch
+        else:
+            return None
+        return header
+
+    def _is_epoch_confirmed(self, header: BatchHeader, following: BatchHeader | None) -> bool:
+        """Whether the log's leader epochs are wrong or incomplete, and not the batch."""
+        epoch, expected = header.partition_leader_epoch, self._expected
+        if epoch == self._unexpected_epoch:
+            return True
+        if following is not None and following.partition_leader_epoch == epoch and not expected.has_epoch(following):
+            return True
+        # A replica that copied a compacted log has not seen where an epoch began. A repair can bring older batches.
+        next_epoch = expected.epoch_of(expected.end_offset) if following is None else following.partition_leader_epoch
+        return expected.is_compacted and expected.epoch_of(header.last_offset) < epoch <= next_epoch
+
+    def _read(self, disk: Disk, position: int, length: int) -> memoryview:
+        """Returns fewer bytes only at the end of the segment."""
+        length = min(length, self._expected.size_bytes - position)
+        at = position - self._chunk_start
+        if at < 0 or at + length > len(self._chunk):
+            size = min(STEP_BYTES, self._expected.size_bytes - position)
+            self._chunk, self._chunk_start, at = read_or_zeros(disk, self._expected.path, size, position), position, 0
+        return memoryview(self._chunk)[at : at + length]
+
+
+def read_or_zeros(disk: Disk, path: str, length: int, position: int) -> bytes:
+    """Returns zeros for pages that the disk cannot read, and after the end of the file. Raises StorageError."""
+    try:
+        return disk.pread(path, length, position).ljust(length, b"\0")
+    except StorageError as error:
+        if not is_unreadable(error):
+            raise
+    first_length = PAGE_BYTES - position % PAGE_BYTES
+    if length <= first_length:
+        return bytes(length)
+    starts = [position, *range(position + first_length, position + length, PAGE_BYTES)]
+    ends = [*starts[1:], position + length]
+    return b"".join([read_or_zeros(disk, path, end - start, start) for start, end in zip(starts, ends, strict=True)])
+
+
+def is_unreadable(error: StorageError) -> bool:
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO
+
+
+def is_truncated(segment: Segment, end_offset: int) -> bool:
+    """Whether a closed segment whose headers do not lead to its end has lost bytes. Otherwise, a header is damaged."""
+    path, size_bytes = segment.log_path, segment.size_bytes
+    expected = ExpectedSegment(path, size_bytes, segment.base_offset, end_offset, True, False, ())
+    damage = SegmentCheck(expected).run(segment.disk)
+    if not damage or damage[-1].end_position < size_bytes:
+        return False
+    crc, position = 0, damage[-1].position
+    for start in range(position + CHECKED_FROM, size_bytes, STEP_BYTES):
+        crc = crc32c(segment.disk.pread(path, STEP_BYTES, start), crc)
+    stored = segment.disk.pread(path, CHECKED_FROM - MAGIC_POSITION - 1, position + MAGIC_POSITION + 1)
+    return size_bytes - position < RECORD_BATCH_HEADER_SIZE or stored != crc.to_bytes(len(stored))
+
+
+async def check_segment(
+    log: CheckedLog, segment: Segment, after_step: Callable[[], Awaitable[None]] | None = None
+) -> bool:
+    """Check what is written to a segment, on a worker thread, and let the log record the result in `segment.damage`.
+
+    Returns False if the segment was truncated, replaced or deleted in the meantime. Raises StorageError."""
+    truncations = log.segments.truncations
+
+    def is_current() -> bool:
+        return not log.disk.is_closed and log.segments.truncations == truncations and log.segments.has(segment)
+
+    if not is_current():
+        return False
+    check = SegmentCheck(ExpectedSegment.of(log, segment))
+    with closing(Disk(log.disk.filesystem, 1)) as disk:
+        while not check.is_done and is_current():
+            try:
+                await in_worker(check.step, disk)
+            except StorageError:
+                if is_current():
+                    raise
+            if after_step is not None:
+                await after_step()
+    if is_current():
+        log.record_damage(segment, check.damage)
+    return is_current()
+
+
+def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
+    """Whether one of the batches that were just read from `offset` has a wrong leader epoch or base offset.
+
+    A replica that copies them cannot notice that by their checksums. Raises StorageError and KafkaError."""
+    if not read.records:
+        return _is_damaged_at(log, offset)  # the next batch may be too far ahead
+    doubted: list[int] = []
+    epochs, next_offset, gap_offset = log.leader_epochs, offset, -1
+    epoch = epochs.epoch_of(offset)
+    has_one_epoch = epoch == epochs.epoch_of(read.end_offset - 1)
+    for _, header in iterate_batches(read.records):
+        if header.partition_leader_epoch != (epoch if has_one_epoch else epochs.epoch_of(header.last_offset)):
+            doubted.append(next_offset)
+        gap_offset = next_offset if header.base_offset > next_offset else -1
+        if gap_offset == offset:
+            doubted.append(offset)  # the search for the offset passes over a batch that is too far back
+        next_offset = header.next_offset
+    # A read ends before a batch that overlaps the one before it. So only the last one can be too far ahead.
+    doubted[DOUBTED_MAX:] = [gap_offset] if gap_offset >= 0 else []
+    return any(_is_damaged_at(log, each) for each in doubted)
+
+
+def _is_damaged_at(log: CheckedLog, offset: int) -> bool:
+    """Check the first batch that ends at or after `offset` together with its neighbours."""
+    segment = log.segments[log.segments.index_of(offset)]
+    if segment.damage:
+        return False  # it was checked, and reads omit what is damaged
+    before = segment.find_batch(offset - 1) if offset > segment.base_offset else None
+    position = 0 if before is None else before[0]
+    expected = ExpectedSegment.of(log, segment)
+    check = SegmentCheck(expected, position, 0 if before is None else min(offset, before[1].base_offset))
+    for _ in range(3):
+        if not check.is_done:
+            check.step(log.disk, 1)
+    return check.has_found_damage

@@ -1,0 +1,356 @@
+"""Damaged bytes in the segments of a cluster are found, never sent once they are known, and repaired."""
+
+from __future__ import annotations
+
+import errno
+
+import pytest
+from support.exhaustive import mostly_exhaustive
+
+from millstream.broker.health.findings import Kind, Severity
+from millstream.broker.metadata.topic_names import TRANSACTION_STATE
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from millstream.protocol.messages.internal import CheckLogRequest
+from millstream.protocol.records import Record
+from simulation.clients import admin_create_topic, admin_move_replicas
+from simulation.simulated_broker import records_in
+from simulation.test_cluster_scenarios import TOPIC
+from simulation.test_compaction import DELETE_RETENTION_S, compact, content
+from simulation.test_stalled_followers import findings_of
+from simulation.test_start_inside_batch import call, delete_before, log_of, produce, produce_batch
+from simulation.test_transaction_scenarios import Transaction, address_of, run, start_cluster
+
+# Three segments, with four batches of ten records each.
+BATCHES = 12
+SETTINGS = {"leader.imbalance.check.interval.seconds": "3600", "log.check.interval.ms": "0"}
+BACKGROUND = {"log.check.interval.ms": "2000"}
+# Otherwise, the start after a crash restores the batches from the journal.
+CHECKPOINTS = {"log.flush.offset.checkpoint.interval.ms": "1000"}
+COMPACTED = {"log.cleanup.policy": "compact", "log.cleaner.delete.retention.ms": str(DELETE_RETENTION_S * 1000)}
+# The byte in a batch, and the bit in it.
+FIELDS = {
+    "base offset, lowest bit": (7, 1),
+    "base offset, lower or higher": (7, 16),
+    "base offset, far ahead": (2, 1),
+    "length, a little": (11, 1),
+    "length, beyond the file": (8, 1),
+    "leader epoch": (15, 4),
+    "magic": (16, 1),
+    "checksum": (18, 1),
+    "last offset delta": (26, 2),
+    "value": (100, 8),
+}
+
+
+def start(settings=None, *, replicas=3, batches=BATCHES):
+    """Returns the cluster, the leader, the followers and the other brokers.
+
+    No replica is moved. The start after a crash would copy all records of such a one from the journal."""
+    cluster, _ = start_cluster(SETTINGS | (settings or {}))
+    assert run(cluster, admin_create_topic(cluster.bootstrap[0], TOPIC, 1, replicas)) is ErrorCode.NONE
+    settle(cluster)
+    brokers = sorted(cluster.running, key=lambda broker: (not broker.leads(TOPIC, 0), log_of(broker) is None))
+    for number in range(batches):
+        if number and number % 4 == 0:
+            for broker in brokers[:replicas]:
+                log_of(broker).roll()
+        produce(cluster, brokers[0], 1)
+    settle(cluster)
+    return cluster, *brokers
+
+
+def settle(cluster):
+    cluster.world.poll_until(cluster.is_quiet, within_s=60, what="the replicas agree")
+
+
+def flip(broker, offset, field="value"):
+    """Returns the path of the damaged file."""
+    segments = log_of(broker).segments
+    segment = segments[segments.index_of(offset)]
+    byte, bit = FIELDS[field]
+    position, header = segment.find_batch(offset)
+    disk, position = broker.machine.disk, position + min(byte, header.size_bytes - 1)
+    disk.damage(segment.log_path, position, bytes([disk.content(segment.log_path)[position] ^ bit]))
+    return segment.log_path
+
+
+def stored(broker):
+    return b"".join(bytes(broker.machine.disk.content(segment.log_path)) for segment in log_of(broker).segments)
+
+
+def fetch(cluster, broker, offset):
+    partition = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
+    request = FetchRequest(max_bytes=1 << 20, topics=[FetchTopic(topic=TOPIC, partitions=[partition])])
+    return call(cluster, broker, request, 12).responses[0].partitions[0]
+
+
+def check(cluster, broker, *, gives_up=False):
+    """What `millstream partitions check` does. Returns the responses that have a damage."""
+    responses, offset = [], 0
+    while offset >= 0:
+        request = CheckLogRequest(topic_id=log_of(broker).topic_id, partition=0, offset=offset, gives_up=gives_up)
+        responses.append(call(cluster, broker, request, 0))
+        assert responses[-1].error_code == ErrorCode.NONE
+        offset = responses[-1].next_offset
+    return [response for response in responses if response.damage]
+
+
+def add_replica(cluster, leader, *others):
+    replicas = [leader.node_id, *(broker.node_id for broker in others)]
+    run(cluster, admin_move_replicas(address_of(cluster, leader), (TOPIC, 0), replicas))
+
+
+def wait_for_bytes(cluster, brokers, expected):
+    def has_them():
+        return all(log_of(broker) is not None and stored(broker) == expected for broker in brokers)
+
+    cluster.world.poll_until(has_them, within_s=60, what="all replicas have the right bytes")
+
+
+@pytest.mark.parametrize("field", FIELDS)
+def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
+    """The first, a middle and the last batch of a segment, and the end of the active one."""
+    cluster, leader, follower, new = start(replicas=2)
+    expected = stored(leader)
+    for offset in (110, 70, 20, 0):
+        flip(leader, offset, field)
+
+    add_replica(cluster, leader, follower, new)
+
+    wait_for_bytes(cluster, [leader, follower, new], expected)
+    produce(cluster, leader, 1)
+    settle(cluster)
+    assert not findings_of(cluster, leader, Kind.REPLICAS_DAMAGED)
+    cluster.world.close()
+
+
+def test_background_check_repairs_a_follower_and_keeps_the_damaged_file(caplog):
+    cluster, leader, follower, _ = start(BACKGROUND)
+    path = flip(follower, 50)
+    damaged = bytes(follower.machine.disk.content(path))
+
+    wait_for_bytes(cluster, [follower], stored(leader))
+
+    assert follower.machine.disk.content(f"{path}.damaged") == damaged
+    assert f"repaired the offsets 50 to 59. The damaged file is kept as {path}.damaged" in caplog.text
+    assert not [name for name in follower.machine.disk.list(log_of(follower).directory) if "repair" in name]
+    cluster.world.close()
+
+
+def test_two_replicas_that_are_damaged_at_different_places_repair_each_other():
+    cluster, leader, follower, _ = start(BACKGROUND, replicas=2)
+    expected = stored(leader)
+    flip(leader, 10, "length, a little")
+    flip(follower, 20, "magic")
+
+    wait_for_bytes(cluster, [leader, follower], expected)
+    cluster.world.close()
+
+
+def test_lost_page_is_filled_from_two_replicas_that_each_lack_a_part_of_it():
+    cluster, leader, follower, other = start()
+    expected = stored(leader)
+    leader.machine.disk.damage(log_of(leader).segments[0].log_path, 100, bytes(600))
+    flip(follower, 10)
+    flip(other, 20)
+
+    [response] = check(cluster, leader)
+
+    assert not response.problem
+    wait_for_bytes(cluster, [leader, follower], expected)
+    cluster.world.close()
+
+
+def test_segment_that_the_disk_cannot_read_is_repaired_when_a_consumer_needs_it():
+    cluster, leader, *_ = start()
+    path = log_of(leader).segments[1].log_path
+    expected = fetch(cluster, leader, 40).records
+
+    def fail_reads(*operation):
+        if operation == ("read", path):
+            raise OSError(errno.EIO, "Input/output error")
+
+    leader.machine.disk.before_operation = fail_reads
+
+    assert fetch(cluster, leader, 40).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    cluster.world.poll_until(lambda: leader.machine.disk.exists(f"{path}.damaged"), within_s=10, what="the repair")
+    leader.machine.disk.before_operation = None
+
+    assert fetch(cluster, leader, 40).records == expected
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("field", ["value", "length, beyond the file", "base offset, lowest bit"])
+@pytest.mark.parametrize("offset", [10, 30, 110])
+def test_known_damage_is_not_sent_also_after_a_power_failure(field, offset):
+    cluster, leader, *_ = start(CHECKPOINTS, replicas=1)
+    cluster.world.run_for(3)
+    flip(leader, offset, field)
+    [response] = check(cluster, leader)
+    assert response.problem == "no other replica is available"
+
+    for _ in range(2):
+        assert fetch(cluster, leader, offset + 5).error_code == ErrorCode.CORRUPT_MESSAGE
+        assert list(records_in(bytes(fetch(cluster, leader, offset - 10).records)))[-1].offset == offset - 1
+        produce(cluster, leader, 1)
+        assert next(records_in(bytes(fetch(cluster, leader, offset + 10).records))).offset == offset + 10
+        [finding] = findings_of(cluster, leader, Kind.REPLICAS_DAMAGED)
+        assert finding.severity == Severity.CRITICAL
+        assert f"{TOPIC}-0 (offsets {offset} to {offset + 9}: no other replica is available)" in finding.text
+        leader.power_loss()
+        leader.start()
+        settle(cluster)
+    cluster.world.close()
+
+
+def test_consumers_wait_until_the_replica_with_the_right_bytes_is_back():
+    cluster, leader, follower, _ = start({"min.insync.replicas": "1"}, replicas=2)
+    expected = stored(leader)
+    follower.kill()
+    flip(leader, 10)
+    assert check(cluster, leader)[0].problem
+    assert fetch(cluster, leader, 10).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+
+    follower.start()
+
+    wait_for_bytes(cluster, [leader], expected)
+    assert fetch(cluster, leader, 10).error_code == ErrorCode.NONE
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("offset", [10, 30])
+def test_records_that_no_replica_has_are_only_removed_when_an_operator_gives_them_up(offset):
+    cluster, leader, follower, new = start(replicas=2)
+    kept = [record for record in leader.records(TOPIC, 0) if not offset <= record.offset < offset + 10]
+    flip(leader, offset)
+    flip(follower, offset, "checksum")
+    add_replica(cluster, leader, follower, new)
+    cluster.world.run_for(40)
+    assert "is damaged there, too" in findings_of(cluster, leader, Kind.REPLICAS_DAMAGED)[0].text
+    assert findings_of(cluster, new, Kind.REPLICAS_STALLED)
+
+    for broker in (leader, follower):
+        assert not any(response.problem for response in check(cluster, broker, gives_up=True))
+
+    settle(cluster)
+    leader.kill()
+    leader.start()
+    settle(cluster)
+    assert [broker.records(TOPIC, 0) for broker in (leader, follower, new)] == [kept] * 3
+    cluster.world.close()
+
+
+def test_damage_in_deleted_records_needs_no_other_replica():
+    cluster, leader, *_ = start(replicas=1)
+    delete_before(cluster, leader, 25)
+    expected = leader.records(TOPIC, 0)
+    flip(leader, 0, "magic")
+
+    assert not check(cluster, leader)[0].problem
+
+    assert leader.records(TOPIC, 0) == expected
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+@pytest.mark.parametrize("step", mostly_exhaustive([22, *range(1, 22, 3), *range(23, 80, 5)]))
+def test_repair_is_completed_after_a_crash_at_any_step(is_compacted, step):
+    """The simulation chooses between a kill and a power failure."""
+    cluster, leader, follower, other = start(BACKGROUND | CHECKPOINTS | (COMPACTED if is_compacted else {}))
+    cluster.world.run_for(3)
+    if is_compacted:
+        compact(cluster, [leader, other])
+    expected = content(leader) if is_compacted else leader.records(TOPIC, 0)
+    path, disk = flip(follower, 10), follower.machine.disk
+    damaged = bytes(disk.content(path))
+    cluster.world.run_until(lambda: log_of(follower).segments.damaged, within_s=10)
+    disk.crash_at = disk.operations + step
+    cluster.world.run_for(1)
+    if follower.is_running:
+        follower.power_loss()
+
+    follower.start()
+
+    settle(cluster)
+    cluster.world.poll_until(lambda: not log_of(follower).segments.damaged, within_s=60, what="the repair")
+    assert (content(follower) if is_compacted else follower.records(TOPIC, 0)) == expected
+    assert not check(cluster, follower)
+    assert follower.machine.disk.content(f"{path}.damaged") == damaged
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("field", ["magic", "length, a little", "base offset, lower or higher"])
+def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field):
+    cluster, leader, follower, _ = start(CHECKPOINTS)
+    cluster.world.run_for(3)
+    flip(follower, 30, field)
+
+    follower.kill()
+    follower.start()
+
+    wait_for_bytes(cluster, [follower], stored(leader))
+    cluster.world.close()
+
+
+def write(cluster, leader, *pairs):
+    produce_batch(cluster, leader, [Record(index, 0, key, value, []) for index, (key, value) in enumerate(pairs)])
+
+
+def compact_away_tombstones(cluster, leader, brokers):
+    for _ in range(3):
+        write(cluster, leader, (b"other", b"value"))
+        settle(cluster)
+        compact(cluster, brokers)
+        cluster.world.run_for(DELETE_RETENTION_S + 1)
+
+
+def test_damaged_tombstone_that_the_others_have_dropped_does_not_bring_its_record_back():
+    cluster, leader, *others = start(COMPACTED | {"log.cleaner.enable": "false"}, batches=0)
+    write(cluster, leader, (b"key", b"deleted"), (b"kept", b"value"))
+    log_of(leader).roll()
+    write(cluster, leader, (b"key", None))
+    compact_away_tombstones(cluster, leader, others)
+    flip(leader, 2)
+
+    assert not check(cluster, leader)[0].problem
+
+    assert content(leader) == {b"kept": b"value", b"other": b"value"}
+    cluster.world.close()
+
+
+def test_repair_from_a_replica_that_is_not_compacted_brings_no_deleted_or_aborted_record_back():
+    cluster, leader, follower, _ = start(COMPACTED | {"log.cleaner.enable": "false"}, replicas=2, batches=0)
+    [coordinator] = [broker for broker in cluster.running if broker.leads(TRANSACTION_STATE, 0)]
+    write(cluster, leader, (b"key", b"deleted"), (b"kept", b"value"))
+    transaction = Transaction(address_of(cluster, coordinator), "any", TOPIC)
+    for step in (transaction.begin(), transaction.produce(address_of(cluster, leader)), transaction.abort()):
+        run(cluster, step)
+    cluster.world.run_for(1)
+    write(cluster, leader, (b"key", None))
+    compact_away_tombstones(cluster, leader, [leader])
+    expected = content(leader)
+    flip(leader, 1)
+
+    assert not check(cluster, leader)[0].problem
+
+    assert leader.records(TOPIC, 0) == follower.records(TOPIC, 0)
+    assert log_of(leader).aborted_transactions(0, 5) == log_of(follower).aborted_transactions(0, 5) != []
+    compact_away_tombstones(cluster, leader, [leader])
+    assert content(leader) == expected == {b"kept": b"value", b"other": b"value"}
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("field", ["value", "base offset, far ahead", "leader epoch"])
+def test_compaction_that_meets_a_damage_waits_for_the_repair(field):
+    cluster, leader, follower, _ = start(COMPACTED | {"log.cleaner.enable": "false"})
+    expected = stored(leader)
+    flip(leader, 110, field)
+
+    compact(cluster, [leader])
+
+    wait_for_bytes(cluster, [leader], expected)
+    compact(cluster)
+    assert leader.records(TOPIC, 0) == follower.records(TOPIC, 0)
+    assert len(leader.records(TOPIC, 0)) == 10
+    cluster.world.close()
