@@ -53,7 +53,9 @@ class BuildParsers(build_ext):
     def _translate_to_c(self) -> None:
         from Cython.Build import cythonize
 
-        translated = cythonize(self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True)
+        translated = cythonize(
+            self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
+        )
         for extension, result in zip(self.extensions, translated, strict=True):
             extension.sources = result.sources
 

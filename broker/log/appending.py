@@ -382,7 +382,9 @@ class LogAppender:
             if self._new_files.paths:
                 self._new_files.make_durable()
             pending = self._pending
-            if len(pending) > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * len(pending):
+            # A large batch has two buffers, and a follower has one for many batches.
+            count = min(len(pending), len(self._pending_batches))
+            if count > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * count:
                 # One copy here saves two gathering writes: one to the segment and one to the journal.
                 pending = [b"".join(pending)]
             active.append(pending, self._pending_batches, self._config.index_interval_bytes)

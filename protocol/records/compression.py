@@ -1,9 +1,8 @@
 """Kafka's compression codecs, with a limit on the decompressed size.
 
-gzip, lz4 and zstd write into a buffer that grows up to `decompressed_bytes_max`. A snappy block contains its
-decompressed size, which is checked first. Data beyond the limit raises BatchTooLarge. A malformed stream raises
-INVALID_RECORD, which is not retriable: the batch's checksum was right, so the producer would send the same bytes
-again.
+All codecs write into a given buffer: first a reused one, then larger ones up to `decompressed_bytes_max`. Data beyond
+the limit raises BatchTooLarge. A malformed stream raises INVALID_RECORD, which is not retriable: the batch's
+checksum was right, so the producer would send the same bytes again.
 
 Only streams that Kafka's Java consumers can read are accepted, because consumers cannot get past a stored batch that
 they cannot read. tests/protocol/records/java_codecs.json records how Java reads the streams of many libraries.
@@ -19,9 +18,8 @@ format or as one raw block (old librdkafka, Go clients). The xerial format:
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from enum import IntEnum
-from mmap import mmap
+from mmap import MAP_PRIVATE, mmap
 from struct import Struct
 
 import cramjam
@@ -43,6 +41,11 @@ class Compression(IntEnum):
 
 
 _BY_ID = tuple(Compression)
+_STREAM_READERS = {
+    Compression.GZIP: cramjam.gzip.decompress_into,
+    Compression.LZ4: cramjam.lz4.decompress_into,
+    Compression.ZSTD: cramjam.zstd.decompress_into,
+}
 
 # The defaults of Kafka's compression.*.level settings. The lz4 default, 9, means the fast compressor and not level 9
 # of the high-compression one.
@@ -50,13 +53,13 @@ _GZIP_DEFAULT_LEVEL = 6
 _LZ4_DEFAULT_LEVEL = 9
 _ZSTD_DEFAULT_LEVEL = 3
 
-# The size of the first output buffer. It is a guess: a second attempt costs as much as the first, and an unused
-# buffer costs time, too. Repetitive records compress to a thirtieth, so small inputs get a large buffer.
-_OUTPUT_BYTES_MIN = 16 * 1024
-_REPETITIVE_OUTPUT_BYTES_MAX = 128 * 1024
-_REPETITIVE_FACTOR, _FACTOR = 32, 4
-# Filling or copying a buffer holds the interpreter lock, which the event loop may need. Larger buffers are therefore
-# handled in pieces.
+# The size of the reused output buffers. The system provides only the pages that are written to.
+REUSED_BYTES = 1024 * 1024
+# Their number is that of the threads that have decompressed at the same time.
+_reused: list[memoryview] = []
+# A buffer that was too small is followed by one this many times as large.
+_GROWTH = 8
+# Copying holds the interpreter lock, which the event loop may need. Larger results are therefore copied in pieces.
 _COPIED_BYTES_MAX = 1024 * 1024
 _OUTPUT_FULL = "failed to write whole buffer"  # cramjam's error if the output buffer is too small
 
@@ -95,49 +98,64 @@ def decompress(codec: Compression, data: Buffer, *, decompressed_bytes_max: int)
     """
     if codec is Compression.NONE:
         return bytes(data)
-    if codec is Compression.SNAPPY:
-        return _decompress_snappy(data, decompressed_bytes_max)
-    decompress_into: Callable[[Buffer, bytearray | mmap], int]
-    if codec is Compression.GZIP:
-        decompress_into = cramjam.gzip.decompress_into
-    elif codec is Compression.LZ4:
-        unpacked = read_plain_frame(data, decompressed_bytes_max)
-        if unpacked is not None:
-            return unpacked
-        require_java_frame(data)
-        decompress_into = cramjam.lz4.decompress_into
-    else:
-        decompress_into = cramjam.zstd.decompress_into
-    return _decompress_bounded(codec, decompress_into, data, decompressed_bytes_max)
-
-
-def _decompress_bounded(
-    codec: Compression,
-    decompress_into: Callable[[Buffer, bytearray | mmap], int],
-    data: Buffer,
-    bytes_max: int,
-) -> bytes:
-    repetitive = min(_REPETITIVE_FACTOR * len(data), _REPETITIVE_OUTPUT_BYTES_MAX)
-    size = min(max(_OUTPUT_BYTES_MIN, repetitive, _FACTOR * len(data)), bytes_max)
-    while True:
-        output = mmap(-1, size) if size > _COPIED_BYTES_MAX else bytearray(size)
+    if len(data) < REUSED_BYTES or decompressed_bytes_max <= REUSED_BYTES:
+        output = borrow_buffer()
         try:
-            written = decompress_into(data, output)
-        except cramjam.DecompressionError as error:
-            if _OUTPUT_FULL not in str(error):
-                raise invalid_record(f"malformed {codec.name.lower()} stream: {error}") from error
-            if size >= bytes_max:
-                raise _too_large(codec, bytes_max) from error
-            size = min(size * _FACTOR, bytes_max)
-        else:
-            if isinstance(output, mmap):
-                return _copy_in_pieces(output, written)
-            return bytes(memoryview(output)[:written])
+            return bytes(output[: decompress_into(codec, data, output[:decompressed_bytes_max])])
+        except BatchTooLarge:
+            if decompressed_bytes_max <= REUSED_BYTES:
+                raise
+        finally:
+            return_buffer(output)
+    size = max(len(data), REUSED_BYTES)
+    while True:
+        size = min(size * _GROWTH, decompressed_bytes_max)
+        output = _new_buffer(size)
+        try:
+            return _copy_in_pieces(output[: decompress_into(codec, data, output)])
+        except BatchTooLarge:
+            if size == decompressed_bytes_max:
+                raise
 
 
-def _copy_in_pieces(output: mmap, size: int) -> bytes:
+def borrow_buffer() -> memoryview:
+    """A buffer of REUSED_BYTES with any contents. Pass it to `return_buffer` when nothing refers to it any more."""
+    try:
+        return _reused.pop()
+    except IndexError:
+        return _new_buffer(REUSED_BYTES)
+
+
+return_buffer = _reused.append
+
+
+def _new_buffer(size: int) -> memoryview:
+    return memoryview(mmap(-1, size, MAP_PRIVATE))
+
+
+def decompress_into(codec: Compression, data: Buffer, output: memoryview) -> int:
+    """Decompress `data` to the start of `output`. Returns the size of the result.
+
+    Raises INVALID_RECORD for a malformed stream, and BatchTooLarge if the result does not fit.
+    """
+    if codec is Compression.LZ4:
+        size = read_plain_frame(data, output)
+        if size is not None:
+            return size
+        require_java_frame(data)
+    elif codec is Compression.SNAPPY:
+        return _decompress_snappy(memoryview(data), output)
+    try:
+        return int(_STREAM_READERS[codec](data, output))
+    except cramjam.DecompressionError as error:
+        if _OUTPUT_FULL in str(error):
+            raise _too_large(codec, len(output)) from None
+        raise invalid_record(f"malformed {codec.name.lower()} stream: {error}") from None
+
+
+def _copy_in_pieces(data: memoryview) -> bytes:
     # For long results, `join` releases the interpreter lock if all parts are bytes.
-    return b"".join([output[at : min(at + _COPIED_BYTES_MAX, size)] for at in range(0, size, _COPIED_BYTES_MAX)])
+    return b"".join([bytes(data[at : at + _COPIED_BYTES_MAX]) for at in range(0, len(data), _COPIED_BYTES_MAX)])
 
 
 def _too_large(codec: Compression, bytes_max: int) -> BatchTooLarge:
@@ -153,11 +171,10 @@ def _compress_snappy(data: Buffer) -> bytes:
     return b"".join(parts)
 
 
-def _decompress_snappy(data: Buffer, bytes_max: int) -> bytes:
-    view = memoryview(data)
+def _decompress_snappy(view: memoryview, output: memoryview) -> int:
     if view[: len(_XERIAL_MAGIC)] != _XERIAL_MAGIC:
-        return _decompress_snappy_block(view, bytes_max)
-    parts: list[bytes] = []
+        return _decompress_snappy_block(view, output, 0)
+    written = 0
     position = len(_XERIAL_HEADER)
     while position < len(view):
         # Several streams may follow each other, each with its header. Like Java, check their versions.
@@ -173,18 +190,20 @@ def _decompress_snappy(data: Buffer, bytes_max: int) -> bytes:
             end = end + length if length >= 0 else len(view) + 1
         if end > len(view):
             raise invalid_record("a snappy stream ends inside a block")
-        parts.append(_decompress_snappy_block(view[position + 4 : end], bytes_max))
-        bytes_max -= len(parts[-1])
+        written = _decompress_snappy_block(view[position + 4 : end], output, written)
         position = end
     if position > len(view):
         raise invalid_record("a snappy stream ends inside its header")
-    return b"".join(parts)
+    return written
 
 
-def _decompress_snappy_block(block: memoryview, bytes_max: int) -> bytes:
+def _decompress_snappy_block(block: memoryview, output: memoryview, start: int) -> int:
+    """Write it to `output` from `start` on. Returns the end of the result."""
     try:
-        if cramjam.snappy.decompress_raw_len(block) > bytes_max:
-            raise _too_large(Compression.SNAPPY, bytes_max)
-        return bytes(cramjam.snappy.decompress_raw(block))
+        end: int = start + cramjam.snappy.decompress_raw_len(block)
+        if end > len(output):
+            raise _too_large(Compression.SNAPPY, len(output))
+        cramjam.snappy.decompress_raw_into(block, output[start:end])
+        return end
     except cramjam.DecompressionError as error:
         raise invalid_record(f"malformed snappy block: {error}") from error

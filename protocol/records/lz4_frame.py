@@ -33,10 +33,6 @@ _END = _SIZE.pack(0)
 _BLOCK_CHECKSUMS, _CONTENT_SIZE, _CONTENT_CHECKSUM = 0x10, 0x08, 0x04
 _FIXED_FLAGS, _FIXED_FLAGS_OF_JAVA = 0xE3, 0x60
 
-# Reused output buffers, because a new one is first filled with zeros. Their number is that of the threads that have
-# decompressed at the same time.
-_buffers: list[bytearray] = []
-
 
 def write_plain_frame(data: bytes, level: int | None) -> bytes:
     """Compress `data` into a frame. `level` is that of the high-compression mode; None means the fast mode."""
@@ -58,16 +54,16 @@ def write_plain_frame(data: bytes, level: int | None) -> bytes:
     return b"".join(parts)
 
 
-def read_plain_frame(data: Buffer, bytes_max: int) -> bytes | None:
-    """Decompress a frame of this form. Returns None for any other frame, a malformed one or one beyond the limit.
+def read_plain_frame(data: Buffer, output: memoryview) -> int | None:
+    """Decompress a frame of this form into `output`, and return the size.
 
-    The caller then uses the general reader, which decompresses the frame or reports the error.
+    Returns None for any other frame, a malformed one or one that does not fit. The caller then uses the general reader,
+    which decompresses the frame or reports the error.
     """
     view = memoryview(data)
     if view[:7] != _HEAD:
         return None
-    parts: list[bytes | memoryview] = []
-    at = 7
+    at, written = 7, 0
     try:
         (size,) = _SIZE.unpack_from(view, at)
         while size:
@@ -75,15 +71,23 @@ def read_plain_frame(data: Buffer, bytes_max: int) -> bytes | None:
             at = start + (size & ~_UNCOMPRESSED_BIT)
             # Read this first: it fails if the block is incomplete.
             (following,) = _SIZE.unpack_from(view, at)
-            part = view[start:at] if size & _UNCOMPRESSED_BIT else _decompress_block(view[start:at])
-            bytes_max -= len(part)
-            if not 0 < len(part) <= _BLOCK_BYTES or bytes_max < 0:
+            room = output[written : written + _BLOCK_BYTES]
+            if size & _UNCOMPRESSED_BIT:
+                size = at - start
+                if size > len(room):
+                    return None
+                room[:size] = view[start:at]
+            elif _SIZE.unpack_from(view, start)[0] <= _BLOCK_BYTES:
+                return None  # cramjam would also accept these bytes as a size in front of the block, but no consumer
+            else:
+                size = cramjam.lz4.decompress_block_into(view[start:at], room)
+            if not size:
                 return None
-            parts.append(part)
+            written += size
             size = following
     except (error, cramjam.DecompressionError):
         return None
-    return b"".join(parts) if at + 4 == len(view) else None
+    return written if at + 4 == len(view) else None
 
 
 def require_java_frame(data: Buffer) -> None:
@@ -112,14 +116,3 @@ def require_java_frame(data: Buffer) -> None:
     end = position + (8 if flags & _CONTENT_CHECKSUM else 4)
     if end != len(view):
         raise invalid_record("an lz4 frame is truncated" if end > len(view) else "other data follows an lz4 frame")
-
-
-def _decompress_block(block: memoryview) -> bytes:
-    try:
-        buffer = _buffers.pop()
-    except IndexError:
-        buffer = bytearray(_BLOCK_BYTES)
-    try:
-        return bytes(memoryview(buffer)[: cramjam.lz4.decompress_block_into(block, buffer)])
-    finally:
-        _buffers.append(buffer)

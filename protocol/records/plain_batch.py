@@ -13,7 +13,7 @@ from struct import Struct
 
 from millstream.checksum import crc32c
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records.compression import Compression, decompress
+from millstream.protocol.records.compression import Compression, borrow_buffer, decompress_into, return_buffer
 from millstream.protocol.records.varint import INT64_MIN
 from millstream.protocol.records.walk import walk_records
 
@@ -27,8 +27,7 @@ PLAIN_BATCH_BYTES_MAX = 128 * 1024
 COPIED_BYTES_MAX = 8192
 
 _CODECS = tuple(Compression)  # by the attributes of a plain batch
-# Batches beyond these limits are left to `check.py`, so that this function never runs for long.
-_DECOMPRESSED_BYTES_MAX = 1024 * 1024
+# Batches beyond these limits, or too large for a reused buffer, are left to `check.py`. So this never runs for long.
 _RECORDS_MAX = 2048
 _HEADERS_MAX = 16
 
@@ -61,9 +60,7 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
         return None
     try:
         if attributes:
-            block = memoryview(data)[start + _HEADER_BYTES : end]
-            records = decompress(_CODECS[attributes], block, decompressed_bytes_max=_DECOMPRESSED_BYTES_MAX)
-            low, high, _ = walk_records(records, 0, len(records), count, _HEADERS_MAX)
+            low, high, _ = _walk_compressed(_CODECS[attributes], memoryview(data)[start + _HEADER_BYTES : end], count)
         else:
             low, high, _ = walk_records(data, start + _HEADER_BYTES, end, count, _HEADERS_MAX)
     except KafkaError:
@@ -71,3 +68,11 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
     if base_timestamp + high != max_timestamp or base_timestamp + low < INT64_MIN:
         return None
     return checked, crc, max_timestamp, producer_id, producer_epoch, sequence, last_offset_delta
+
+
+def _walk_compressed(codec: Compression, block: memoryview, count: int) -> tuple[int, int, int]:
+    records = borrow_buffer()
+    try:
+        return walk_records(records, 0, decompress_into(codec, block, records), count, _HEADERS_MAX)
+    finally:
+        return_buffer(records)

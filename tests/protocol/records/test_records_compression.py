@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import BatchTooLarge, Compression, compress, decompress
+from millstream.protocol.records.compression import REUSED_BYTES
 from millstream.protocol.records.legacy import with_kafka_0_8_checksum, with_standard_checksum, xxhash32_short
 
 PACKED = [codec for codec in Compression if codec is not Compression.NONE]
@@ -194,6 +195,27 @@ def test_lz4_fails_when_a_block_exceeds_64_kib() -> None:
     for frame in (lz4_frame(packed, is_packed=True), lz4_frame(bytes(65_537), is_packed=False)):
         with refused():
             unpack(Compression.LZ4, frame)
+
+
+def test_lz4_fails_when_a_block_begins_with_its_size() -> None:
+    """Libraries write such blocks outside of frames. No consumer can read them inside one."""
+    with refused():
+        unpack(Compression.LZ4, lz4_frame(bytes(cramjam.lz4.compress_block(TEXT[:300])), is_packed=True))
+
+
+def test_lz4_block_is_read_when_its_first_bytes_look_like_a_size() -> None:
+    assert unpack(Compression.LZ4, lz4_frame(b"\x50\x08\0\0ab", is_packed=True)) == b"\x08\0\0ab"
+
+
+@pytest.mark.parametrize("codec", PACKED)
+@pytest.mark.parametrize("size", [REUSED_BYTES, REUSED_BYTES + 1, 8 * REUSED_BYTES + 1])
+def test_result_is_complete_and_stays_when_buffers_grow_or_are_reused(codec: Compression, size: int) -> None:
+    data = (TEXT * 90)[:size]
+
+    unpacked = unpack(codec, compress(codec, data), size)
+    unpack(codec, compress(codec, bytes(1000)))
+
+    assert unpacked == data
 
 
 @pytest.mark.parametrize(

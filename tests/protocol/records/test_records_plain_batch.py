@@ -84,6 +84,18 @@ def test_compressed_batch_is_not_plain_when_it_has_no_records() -> None:
     assert read_plain_batch(batch, 0, len(batch)) is None
 
 
+@pytest.mark.parametrize("codec", PLAIN_CODECS[1:])
+def test_truncated_records_are_not_completed_by_those_of_the_batch_before(codec: Compression) -> None:
+    """Both are decompressed into the same buffer."""
+    records = [Record(place, 1000, b"key", b"v" * 300) for place in range(3)]
+    whole, block = build_batch(records, compression=codec), build_batch(records)[61:]
+
+    for size in (len(block) - 1, len(block) // 3 * 2):
+        truncated = assemble(read_batch_header(whole), compress(codec, block[:size]))
+        assert read_plain_batch(whole, 0, len(whole)) is not None
+        assert read_plain_batch(truncated, 0, len(truncated)) is None
+
+
 def test_batch_is_not_plain_when_it_decompresses_to_megabytes() -> None:
     batch = build_batch([Record(0, 0, None, bytes(2 << 20))], compression=Compression.GZIP)
 
