@@ -36,7 +36,7 @@ def read_replica(directory: Path, partition: Partition) -> Replica:
     files = segments(directory)
     replica = Replica(start=int(files[0].stem) if files else 0)
     pending: dict[int, list[Record]] = defaultdict(list)
-    for data in (data for file in files for data in _batches(file, replica.damage)):
+    for data in (data for file in files for data in _undamaged_batches(file, replica)):
         batch, [producer_id] = DefaultRecordBatch(data), PRODUCER_ID.unpack_from(data)
         replica.end = batch.base_offset + batch.last_offset_delta + 1
         if batch.is_control_batch:
@@ -56,17 +56,27 @@ def segments(directory: Path) -> list[Path]:
     return sorted(directory.glob("*.log"))
 
 
-def _batches(file: Path, damage: list[str]) -> Iterator[bytes]:
-    content, position = file.read_bytes(), 0
-    while position < len(content):
-        length = PREFIX.unpack_from(content, position)[1] if position + PREFIX.size <= len(content) else 0
-        data = content[position : position + PREFIX.size + max(0, length)]
-        is_whole = len(data) == PREFIX.size + length >= HEADER_BYTES
-        if not is_whole or not DefaultRecordBatch(data).validate_crc():
-            damage.append(f"{file} at position {position}")
+def batches(content: bytes) -> Iterator[tuple[int, bytes]]:
+    """The batches of a segment with their positions, up to the first one with a wrong length or checksum."""
+    position = 0
+    while position + HEADER_BYTES <= len(content):
+        size = PREFIX.size + PREFIX.unpack_from(content, position)[1]
+        data = content[position : position + size]
+        if not len(data) == size >= HEADER_BYTES or not DefaultRecordBatch(data).validate_crc():
             return
+        yield position, data
+        position += size
+
+
+def _undamaged_batches(file: Path, replica: Replica) -> Iterator[bytes]:
+    content, reached = file.read_bytes(), 0
+    for position, data in batches(content):
+        if PREFIX.unpack_from(data)[0] < replica.end:
+            break
         yield data
-        position += len(data)
+        reached = position + len(data)
+    if reached < len(content):
+        replica.damage.append(f"{file} at position {reached}")
 
 
 def _record(partition: Partition, stored) -> Record:
