@@ -14,7 +14,7 @@ from histories.session import Draft, Session, opened, position
 
 CODECS = (None, None, "gzip", "snappy", "lz4", "zstd")
 # With a pause longer than the clients' linger time, a producer has several batches in flight.
-PAUSES_MS = (0, 0, 15)
+PAUSES_MS = (0, 15, 50)
 SIZES = (0, 0, 0, 100, 100, 3000)
 # The clients' defaults are 40 and 60 s. The end of a run waits for abandoned transactions.
 TRANSACTION_TIMEOUT_MS = 10_000
@@ -42,7 +42,7 @@ def records_for(run: Run, *topics: str) -> Drafts:
     partitions = run.partitions(*topics)
 
     def drafts(random: Random) -> list[Draft]:
-        chosen = random.choices(partitions, k=2)
+        chosen = random.choices(partitions, k=random.randint(1, 2))
         made = []
         for partition in random.choices(chosen, k=random.randint(1, 8)):
             is_tombstone = run.topics[partition[0]].is_compacted and random.random() < 1 / 3

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from types import SimpleNamespace
+from typing import Any
 
 from millstream.broker.faults.refusals import refusal
 from millstream.protocol import ApiKey, ErrorCode, decode, encode
@@ -18,6 +19,7 @@ from millstream.protocol.messages import REQUESTS, RESPONSES
 SIZE = struct.Struct(">i")
 # API key, version, correlation id.
 HEAD = struct.Struct(">hhi")
+BASE_SEQUENCE = struct.Struct(">53xi")
 
 
 @dataclass(frozen=True)
@@ -32,8 +34,8 @@ class Disturbance:
     disconnects: bool = False
 
 
-# Gets the API, its version, and how many requests of this API the connection has had before.
-Disturb = Callable[[int, int, int], Disturbance | None]
+# Gets the API, its version, and whether the request has the first batch of a producer for a partition.
+Disturb = Callable[[int, int, bool], Disturbance | None]
 
 
 class Proxy:
@@ -70,12 +72,10 @@ class Proxy:
                 broker.close()
 
     async def _pass_requests(self, requests, client, broker, replaced: dict[bytes, bytes]) -> None:
-        counts: dict[int, int] = {}
         while True:
             frame = await _read_frame(requests)
             key, version, correlation_id = HEAD.unpack_from(frame)
-            counts[key] = counts.get(key, -1) + 1
-            disturbance = self.disturb and self.disturb(key, version, counts[key])
+            disturbance = self.disturb and self.disturb(key, version, key == ApiKey.PRODUCE and _has_first_batch(frame))
             if disturbance:
                 if disturbance.disconnects:
                     client.close()
@@ -104,9 +104,18 @@ async def _read_frame(reader: asyncio.StreamReader) -> bytes:
     return await reader.readexactly(SIZE.unpack(await reader.readexactly(SIZE.size))[0])
 
 
-def _refusal(frame: bytes, error: ErrorCode) -> bytes:
+def _request_in(frame: bytes) -> Any:
     header, position = decode_request_header(memoryview(frame))
-    key, version = ApiKey(header.api_key), header.api_version
-    request = decode(REQUESTS[key], version, frame[position:])
+    return decode(REQUESTS[ApiKey(header.api_key)], header.api_version, frame[position:])
+
+
+def _has_first_batch(frame: bytes) -> bool:
+    partitions = [each for topic in _request_in(frame).topic_data for each in topic.partition_data]
+    return any(BASE_SEQUENCE.unpack_from(each.records) == (0,) for each in partitions)
+
+
+def _refusal(frame: bytes, error: ErrorCode) -> bytes:
+    number, version, correlation_id = HEAD.unpack_from(frame)
+    key, request = ApiKey(number), _request_in(frame)
     response = refusal(SimpleNamespace(key=key, response=RESPONSES[key]), request, error, version)
-    return response_header(key, version, header.correlation_id) + encode(response, version)
+    return response_header(key, version, correlation_id) + encode(response, version)

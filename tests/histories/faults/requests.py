@@ -25,7 +25,7 @@ REFUSALS = {
 # belongs to an earlier transaction (KAFKA-17754).
 END_TXN_WITH_EPOCHS = 5
 DISTURBED_SHARE = 0.01
-DISTURBED_SHARE_OF_FIRST_BATCHES = 0.15
+DISTURBED_SHARE_OF_FIRST_BATCHES = 0.25
 
 
 class Requests(Feature):
@@ -39,8 +39,7 @@ class Requests(Feature):
         while proxy.delayed_requests:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
 
-    def _disturb(self, key: int, version: int, earlier: int) -> Disturbance | None:
-        is_first_batch = key == ApiKey.PRODUCE and not earlier
+    def _disturb(self, key: int, version: int, is_first_batch: bool) -> Disturbance | None:
         if self.random.random() > (DISTURBED_SHARE_OF_FIRST_BATCHES if is_first_batch else DISTURBED_SHARE):
             return None
         choices = [Disturbance(self.random.uniform(0, 2)), Disturbance(disconnects=True)]
