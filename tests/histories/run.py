@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from histories.clients import ClientProgram
 from histories.cluster import Cluster
-from histories.history import Anomaly, Event, History, Operation, Outcome, Partition, Topic
+from histories.history import Anomaly, Event, History, Operation, Outcome, Partition, Send, Topic
 from millstream.broker.client import errors
 from millstream.broker.client.topics import create_topic
 from millstream.protocol import ErrorCode, KafkaError
@@ -22,6 +22,7 @@ ADMIN_ERRORS = (errors.ClientError, KafkaError)
 # Longer than the timeouts of clients, after which a broker forgets a member or a transaction.
 SETTLE_TIMEOUT_S = 150.0
 POLL_S = 0.5
+SENDS_BETWEEN_FAULTS_MIN = 50
 SEGMENT_MS = 1000
 DELETE_RETENTION_MS = 1000
 
@@ -69,6 +70,14 @@ class Run:
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self.ending.wait(), seconds)
         return self.is_active
+
+    async def wait_for_progress(self) -> None:
+        """Until clients write again after a fault, or the run ends. A busy computer needs long to start a node."""
+        known = len(self.history.operations)
+        while await self.goes_on_after(POLL_S):
+            sends = [each for each in self.history.operations[known:] if isinstance(each, Send)]
+            if sum(send.outcome is Outcome.OK for send in sends) >= SENDS_BETWEEN_FAULTS_MIN:
+                return
 
     def begin(self, operation: T) -> T:
         operation.began = self.now()

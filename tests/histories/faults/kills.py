@@ -11,19 +11,23 @@ from histories.actors import together
 from histories.cluster import Node
 from histories.plan import Feature
 
+SHARE_OF_FAULTS_DURING_RECOVERY = 0.2
+
 
 class Kills(Feature):
     share = 0.7
 
     async def work(self) -> None:
         run, random = self.run, self.random
-        while await run.goes_on_after(random.uniform(3, 12)):
+        while await run.goes_on_after(random.uniform(0.5, 8)):
             how = random.choice([self._kill, self._kill, self._kill_process, self._stop, self._pause])
             nodes = run.cluster.nodes if random.random() < 0.15 else [random.choice(run.cluster.nodes)]
             seconds = random.choice([0, 1, 3, 6])
             async with run.nodes_lock:
                 with run.event(f"{how.__name__[1:]} of {[node.id for node in nodes]} for {seconds} s"):
                     await together(how(node, seconds) for node in nodes)
+                if random.random() > SHARE_OF_FAULTS_DURING_RECOVERY:
+                    await run.wait_for_progress()
 
     async def _kill(self, node: Node, seconds: float) -> None:
         await node.kill()

@@ -25,7 +25,7 @@ REFUSALS = {
 # belongs to an earlier transaction (KAFKA-17754).
 END_TXN_WITH_EPOCHS = 5
 DISTURBED_SHARE = 0.01
-DISTURBED_SHARE_OF_FIRST_BATCHES = 0.25
+DISTURBED_SHARE_OF_FIRST_BATCHES = 0.35
 
 
 class Requests(Feature):
@@ -43,7 +43,9 @@ class Requests(Feature):
         if self.random.random() > (DISTURBED_SHARE_OF_FIRST_BATCHES if is_first_batch else DISTURBED_SHARE):
             return None
         choices = [Disturbance(self.random.uniform(0, 2)), Disturbance(disconnects=True)]
-        choices += [Disturbance(0.2, error, reaches_broker=False) for error in REFUSALS.get(key, ())]
+        # During the delay, the producer sends its next batches, which then overtake the refused one.
+        refusals = [Disturbance(0.2, error, reaches_broker=False) for error in REFUSALS.get(key, ())]
+        choices += refusals * (5 if is_first_batch else 1)
         if key == ApiKey.PRODUCE:
             choices.append(Disturbance(0.2, ErrorCode.REQUEST_TIMED_OUT))
         if key == ApiKey.PRODUCE or (key == ApiKey.END_TXN and version >= END_TXN_WITH_EPOCHS):

@@ -21,3 +21,4 @@ class Resizing(Feature):
                     await (node.stop() if random.random() < 0.5 else node.kill())
                     node.processes = count
                     node.start()
+                await run.wait_for_progress()
