@@ -123,6 +123,7 @@ def run_and_exit(
     reports: Reports | None = None,
     other_processes: Mapping[int, int] | None = None,
     on_joined: OnJoined | None = None,
+    on_checked: Callable[[], None] = lambda: None,
 ) -> NoReturn:
     """Run a node in this process, see `run_node`. Raises ClientError if it cannot start."""
     # Garbage collection during the imports below would find nothing to free. run_node enables it again.
@@ -141,6 +142,7 @@ def run_and_exit(
             reports=reports,
             other_processes=other_processes,
             on_joined=on_joined,
+            on_checked=on_checked,
         )
     except (DirectoryInUse, UnknownMetadata, WrongDirectory) as error:
         raise ClientError(str(error)) from None

@@ -29,9 +29,13 @@ def main() -> None:
     import millstream.broker.node.process  # noqa: F401
 
     admin_ports: dict[int, int] = {}
+    all_checked: Future[None] = Future()
     all_joined: Future[None] = Future()
 
     def update(message: Mapping[str, Any]) -> None:
+        if "all_checked" in message:
+            all_checked.set_result(None)
+            return
         if "all_joined" in message:
             all_joined.set_result(None)
             return
@@ -42,10 +46,20 @@ def main() -> None:
 
     channel, first = connect_to_parent(update)
     log_to_stderr(first["log_level"], f"node {first['settings']['node.id']}")
-    sys.exit(exit_code_of(lambda: _run(first, channel, admin_ports, all_joined)))
+    sys.exit(exit_code_of(lambda: _run(first, channel, admin_ports, all_checked, all_joined)))
 
 
-def _run(first: Mapping[str, Any], channel: Channel, admin_ports: Mapping[int, int], all_joined: Future[None]) -> None:
+def _run(
+    first: Mapping[str, Any],
+    channel: Channel,
+    admin_ports: Mapping[int, int],
+    all_checked: Future[None],
+    all_joined: Future[None],
+) -> None:
+    def on_checked() -> None:
+        channel.send(checked=True)
+        all_checked.result()
+
     def on_joined() -> Future[None]:
         channel.send(joined=True)
         return all_joined
@@ -58,6 +72,7 @@ def _run(first: Mapping[str, Any], channel: Channel, admin_ports: Mapping[int, i
         reports=_Reports(channel),
         other_processes=admin_ports if first["is_first"] else None,
         on_joined=on_joined,
+        on_checked=on_checked,
     )
 
 

@@ -18,6 +18,7 @@ from millstream.broker.log.checkpoints import (
     write_by_topic_id,
     write_checkpoint,
 )
+from millstream.broker.log.checkpoints import FORMAT_VERSION as CHECKPOINT_VERSION
 from millstream.broker.log.compaction import Cleanable
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
@@ -49,6 +50,7 @@ from millstream.broker.log.validation import AppendOrigin, InvalidRecords, Valid
 
 __all__ = [
     "BOOT_ID",
+    "CHECKPOINT_VERSION",
     "CREATION_IDS",
     "DELETE_SUFFIX",
     "MAY_LACK_RECORDS",

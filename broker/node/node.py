@@ -85,7 +85,9 @@ class Node:
     """One node of a cluster. Call `start`, and then `stop` once. Clients reach it at `endpoints`.
 
     `other_processes`: the other nodes of `serve --processes`, whose health and metrics this one includes. The key is
-    the number of a process, and the value its admin port on 127.0.0.1, or -1 while it does not run."""
+    the number of a process, and the value its admin port on 127.0.0.1, or -1 while it does not run.
+
+    `on_checked` is called when the data directory allows the start, before anything in it changes. It may block."""
 
     def __init__(
         self,
@@ -93,7 +95,9 @@ class Node:
         platform: Platform | None = None,
         *,
         other_processes: Mapping[int, int] | None = None,
+        on_checked: Callable[[], None] = lambda: None,
     ) -> None:
+        self._on_checked = on_checked
         self._other_processes = other_processes
         self._platform = platform or Platform()
         self._filesystem = self._platform.filesystem
@@ -135,7 +139,7 @@ class Node:
         self._security = NodeSecurity(self._dynamic_config.current, self._publisher, self._core.clock)
         self._listeners = NodeListeners(config, self._security, connections_max=self._descriptors.connections_max)
         try:
-            self._found = await check_start(config, self._platform, self._security, self._listeners)
+            self._found = await check_start(config, self._platform, self._security, self._listeners, self._on_checked)
         except BaseException:
             self._security.close()
             self._lock.release()

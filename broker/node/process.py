@@ -51,20 +51,21 @@ def run_node(
     reports: Reports | None = None,
     other_processes: Mapping[int, int] | None = None,
     on_joined: OnJoined | None = None,
+    on_checked: Callable[[], None] = lambda: None,
 ) -> int:
     """Serve until SIGINT or SIGTERM, and return the exit status. A second signal ends the process like `kill -9`.
 
     SIGUSR1 writes the stacks of all threads and the state of the node to the log.
 
     `reports` gets the state of the node. The default is the service manager that started this process.
-    `other_processes`: see `Node`. `on_joined`: see `OnJoined`.
+    `other_processes` and `on_checked`: see `Node`. `on_joined`: see `OnJoined`.
 
     Raises the exceptions of `Node.start`.
     """
     _keep_freed_memory()
     _tune_garbage_collector()
     with asyncio.Runner(loop_factory=_new_loop) as runner:
-        node = partial(Node, config, other_processes=other_processes)
+        node = partial(Node, config, other_processes=other_processes, on_checked=on_checked)
         return runner.run(_serve(node, on_ready, on_stopping, on_joined, reports or ServiceManager(os.environ)))
 
 

@@ -19,7 +19,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.cluster import find_cluster, member_addresses, stands_alone
@@ -38,6 +38,7 @@ from millstream.broker.metadata_log import (
 from millstream.broker.network import PeerConnector
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import metadata_listeners
+from millstream.broker.node.newer_formats import refuse_newer_entries, refuse_newer_files
 from millstream.broker.node.optional_parts import build_object_store, check_http_addresses
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
@@ -78,12 +79,17 @@ class DataDirectory:
 
 
 async def check_start(
-    config: BrokerConfig, platform: Platform, security: NodeSecurity, listeners: NodeListeners
+    config: BrokerConfig,
+    platform: Platform,
+    security: NodeSecurity,
+    listeners: NodeListeners,
+    on_checked: Callable[[], None],
 ) -> DataDirectory:
-    """Changes nothing. The exceptions say what to do.
+    """Changes nothing. The exceptions say what to do. `on_checked` is called when the files allow the start.
 
     Raises WrongDirectory, UnknownMetadata, StorageError, ConfigError, and OSError if a port is in use."""
     found = check_data_directory(config, platform.filesystem)
+    on_checked()
     security.load()
     await listeners.check_addresses(metadata_listeners(config))
     await check_http_addresses(config)
@@ -117,6 +123,7 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
         read_metadata(TrialFilesystem(filesystem), f"{path}/{METADATA}") if METADATA in names else EMPTY_IMAGE,
         [name for name in names if parse_directory_name(name) is not None],
     )
+    refuse_newer_files(filesystem, path, names, found.partitions)
     if found.metadata.cluster_id:
         _check_identity(found, config.node_id)
         # The metadata of a node with others may be outdated. It is checked when the node has joined them.
@@ -127,6 +134,7 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
     if JOURNAL in names:
         for _ in read_committed(filesystem, f"{path}/{JOURNAL}"):
             pass  # raises CorruptionError if an entry is damaged
+        refuse_newer_entries(filesystem, f"{path}/{JOURNAL}")
     _check_free_space(filesystem, path)
     return found
 

@@ -25,6 +25,8 @@ class Member:
         self.child: Child | None = None
         self.start_at_s: float | None = 0.0
         self.has_settings = False
+        # Whether its files allow the start, and whether it waits for the message that it may change them.
+        self.is_checked = self.waits_for_checks = False
         # Whether the controller has registered it, and whether it waits for the message that it may serve clients.
         self.has_joined = self.waits_for_others = False
         # None while it does not serve clients.
@@ -51,6 +53,7 @@ class Member:
         None if the system has no memory for it, or the program is being replaced: it starts after a pause."""
         self.start_at_s = None
         self.has_settings = self.has_joined = self.waits_for_others = self._is_asked_to_stop = False
+        self.is_checked = self.waits_for_checks = False
         try:
             self.child = Child(module, str(self))
         except OSError as error:

@@ -8,7 +8,8 @@ A process that fails is started again, with a pause that grows. The others go on
 says why, and would refuse the next one, too: at the first start, the whole service then ends with the same exit status.
 Later it is tried `REFUSALS_MAX` times.
 
-Process 0 starts first, because the others of a new cluster need its controller, and it stops last.
+Process 0 starts first, because the others of a new cluster need its controller, and it stops last. At the start of the
+service, no process changes its files before all have checked theirs: one of them may have those of a newer version.
 """
 
 from __future__ import annotations
@@ -135,6 +136,7 @@ class Supervisor:
             if member.child is not None and not member.has_settings:
                 self._begin(member)
             self._end_if_it_hangs(member, now_s)
+        self._allow_changes()
         if self._was_ready:
             self._moves.proceed(self._members, now_s)
         if self._service_manager.watchdog_s and now_s >= self._alive_at_s:
@@ -161,6 +163,15 @@ class Supervisor:
             if member is first:
                 self._report_admin_ports()
 
+    def _allow_changes(self) -> None:
+        checking = [each for each in self._members if each.child and each.has_settings and not each.is_checked]
+        if checking and not self._was_ready:
+            return
+        for member in self._members:
+            if member.waits_for_checks and member.child is not None:
+                member.waits_for_checks = False
+                member.child.channel.send(all_checked=True)
+
     def _end_if_it_hangs(self, member: Member, now_s: float) -> None:
         if member.child is None or member.started is None:
             return
@@ -185,6 +196,8 @@ class Supervisor:
             member.kill_at_s = None  # it was only paused, or very slow
             if "ready" in message:
                 self._serves(member, message["ready"])
+            elif "checked" in message:
+                member.is_checked = member.waits_for_checks = True
             elif "joined" in message:
                 self._joined(member)
             elif message.get("status") and not self._was_ready:

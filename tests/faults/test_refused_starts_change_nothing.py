@@ -17,6 +17,8 @@ from support.faults.small_disk import mounted
 from support.faults.wire import Wire
 from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
+from support.processes.confluent import create_topic
+from support.processes.ports import free_run_of_ports
 
 from millstream.broker.metadata import TRANSACTION_VERSION, ClusterIdRecord, FeatureLevelRecord, MetadataRecord
 from millstream.broker.metadata.records import FORMAT_VERSION, encode_entry
@@ -79,6 +81,21 @@ def add_metadata(record: MetadataRecord, record_format: int = FORMAT_VERSION) ->
     return prepare
 
 
+def raise_version(name: str) -> Callable[[Path], None]:
+    def prepare(data: Path) -> None:
+        path = data / name
+        path.write_bytes((path.read_bytes() if path.exists() else b"0\n0\n").replace(b"0\n", b"1\n", 1))
+
+    return prepare
+
+
+def add_unknown_journal_entry(data: Path) -> None:
+    journal = Journal.open(OsFilesystem(), str(data / "journal"))
+    journal.enqueue(200, [bytes(40)])
+    journal.commit()
+    journal.close()
+
+
 def keep_only_the_beginning_of_a_metadata_log(data: Path) -> None:
     """As it was left by versions that created the log before they refused."""
     lose("metadata")(data)
@@ -114,6 +131,9 @@ REFUSALS = {
     "newer feature": Refusal(
         "start the version that the other nodes run", add_metadata(FeatureLevelRecord(TRANSACTION_VERSION, 99))
     ),
+    "newer journal entry": Refusal("has entries of kind 200, which this version", add_unknown_journal_entry),
+    "newer checkpoint": Refusal("has format 1, which this version", raise_version("log-start-offset-checkpoint")),
+    "newer partition": Refusal("has format 1, which this version", raise_version("t-0/partition.metadata")),
     "damaged metadata log": Refusal("is damaged at byte 512", damage_first_entries("metadata")),
     "damaged journal": Refusal("is damaged at byte 512", damage_first_entries("journal")),
     "directory of Apache Kafka": Refusal("is a data directory of Apache Kafka", become_a_directory_of_kafka),
@@ -175,6 +195,19 @@ def test_data_directory_is_unchanged_when_starts_are_refused(
 
     assert (status > 0, refusal.message in errors) == (True, True), errors
     assert tree(data) == before
+
+
+def test_no_process_changes_its_files_when_another_has_those_of_a_newer_version(tmp_path: Path) -> None:
+    with BrokerProcess(tmp_path, {"processes": "2"}, port=free_run_of_ports(2)) as broker:
+        create_topic(broker.bootstrap, "t", 2)
+        broker.stop()
+    add_unknown_journal_entry(broker.data_directory / "processes/1")
+    before = tree(broker.data_directory)
+
+    status, errors = refused_start(broker.data_directory, processes="2")
+
+    assert (status, "has entries of kind 200" in errors, "Traceback" in errors) == (1, True, False), errors
+    assert tree(broker.data_directory) == before
 
 
 def test_new_data_directory_is_not_created_when_the_start_is_refused(port_in_use: int, tmp_path: Path) -> None:

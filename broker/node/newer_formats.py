@@ -1,0 +1,60 @@
+"""Finds files of partitions and of the journal that a newer version wrote, before a start changes anything.
+
+Recovery would take them for damaged ones. It would replace checkpoint files and skip journal entries, and the newer
+version could not go on afterwards. The metadata log and the segments of the journal have checks of their own.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+from millstream.broker.log import CHECKPOINT_VERSION, METADATA_FILE, Disk, journal_entries
+from millstream.broker.metadata_log import WrongDirectory
+from millstream.broker.platform.trial_filesystem import TrialFilesystem
+from millstream.wal import Filesystem, Journal, StorageError
+
+CHECKPOINT_SUFFIX = "-checkpoint"
+# The first line of each. Damaged files have none of this form, or no second line.
+_OF_CHECKPOINT = re.compile(rb"([0-9]{1,4})\n.")
+_OF_PARTITION = re.compile(rb"version: ([0-9]{1,4})\n.")
+PARTITION_VERSION = 0
+
+
+def refuse_newer_files(filesystem: Filesystem, data: str, names: Sequence[str], partitions: Sequence[str]) -> None:
+    """`names` are those in the directory `data`. Raises WrongDirectory."""
+    disk = Disk(filesystem, 1)
+    try:
+        for name in names:
+            if name.endswith(CHECKPOINT_SUFFIX):
+                _check_version(disk, f"{data}/{name}", _OF_CHECKPOINT, CHECKPOINT_VERSION)
+        for name in partitions:
+            _check_version(disk, f"{data}/{name}/{METADATA_FILE}", _OF_PARTITION, PARTITION_VERSION)
+    finally:
+        disk.close()
+
+
+def _check_version(disk: Disk, path: str, first_line: re.Pattern[bytes], version_max: int) -> None:
+    with suppress(StorageError):  # recovery deals with files that cannot be read
+        found = first_line.match(disk.read_if_exists(path) or b"")
+        if found is not None and int(found[1]) > version_max:
+            raise _newer(f"{path} has format {int(found[1])}")
+
+
+def refuse_newer_entries(filesystem: Filesystem, directory: str) -> None:
+    """`directory` is that of the journal. Raises WrongDirectory and StorageError."""
+    journal = Journal.open(TrialFilesystem(filesystem), directory)
+    try:
+        unknown = {entry.kind for entry in journal.replay()}.difference(journal_entries.KINDS)
+    finally:
+        journal.close()
+    if unknown:
+        raise _newer(f"{directory} has entries of kind {min(unknown)}")
+
+
+def _newer(what: str) -> WrongDirectory:
+    return WrongDirectory(
+        f"{what}, which this version of the program does not know. Nothing was changed: start the version that wrote "
+        "it, or a newer one"
+    )
