@@ -79,6 +79,8 @@ def decide_lost_replicas(
         has_lost = report.state in (ReplicaState.LOST_RECORDS, ReplicaState.NEVER_WRITTEN)
         if not has_lost or not must_report_loss(image, partition, node_id):
             continue
+        if partition.leader == node_id and report.leader_epoch < partition.leader_epoch:
+            continue  # it was elected after the report. If it cannot lead, it reports that again
         if node_id in partition.isr:
             records.append(_without(image, topic, partition, node_id, present))
         else:

@@ -42,8 +42,8 @@ class ReplicaFiles:
         self.lost = {key: expected[key] for key in incomplete_partitions(logs.logs, expected)}
         # Replicas that had no directory at the start.
         self.missing: set[TopicIdPartition] = set()
-        # Partitions without a leader that have a replica here.
-        self._leaderless: set[TopicIdPartition] = set()
+        # Partitions without a leader that have a replica here, with the leader epoch that this node has applied.
+        self._leaderless: dict[TopicIdPartition, int] = {}
         # Leader epoch by partition: this follower has committed records that the leader of that epoch lacks.
         self._ahead: dict[TopicIdPartition, int] = {}
         # Whether the controller knows which replicas lost records, and has unfenced this broker.
@@ -55,16 +55,16 @@ class ReplicaFiles:
         """The metadata of a partition has changed. This node has a replica of it."""
         key = (topic.topic_id, assigned.partition)
         if assigned.leader == NO_LEADER or (assigned.leader == self._node_id and self.must_wait(topic, assigned)):
-            self._leaderless.add(key)
+            self._leaderless[key] = assigned.leader_epoch
             return
-        self._leaderless.discard(key)
+        self._leaderless.pop(key, None)
         if self._node_id in assigned.isr:
             self.lost.pop(key, None)
 
     def forget(self, key: TopicIdPartition) -> None:
         """The replica was deleted, or moved to another broker."""
         self.missing.discard(key)
-        self._leaderless.discard(key)
+        self._leaderless.pop(key, None)
         self.lost.pop(key, None)
         self._ahead.pop(key, None)
 
@@ -111,6 +111,10 @@ class ReplicaFiles:
 
     def reports_at_start(self, image: MetadataImage) -> dict[TopicIdPartition, ReplicaReport]:
         """The replicas that have all acknowledged records according to `image`, but not on the disk."""
+        own = image.brokers.get(self._node_id)
+        if own is not None and not own.fenced:
+            # The controller knows them. Replicas that it has assigned or elected since are being created.
+            return self.reports(image)
         return {
             (topic.topic_id, assigned.partition): ReplicaReport(state, assigned.leader_epoch)
             for topic in image.topics_by_id.values()
@@ -132,6 +136,8 @@ class ReplicaFiles:
                 state = ReplicaState.AHEAD_OF_LEADER
             elif key not in self._leaderless:
                 continue
+            elif assigned.leader == self._node_id and assigned.leader_epoch != self._leaderless[key]:
+                continue  # it was elected, and this node has not created its log yet
             elif self._is_offline(topic, assigned) and not must_report_loss(image, assigned, self._node_id):
                 state = ReplicaState.OFFLINE
             if state is not None:

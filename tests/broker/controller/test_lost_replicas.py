@@ -171,3 +171,14 @@ def test_running_replica_leads_when_the_controller_learns_that_it_is_alive() -> 
     whole = {3: {KEY: ReplicaReport(ReplicaState.WHOLE, 0, last_epoch=0, end_offset=5)}}
     now = change_of(image, decide_found_replicas(image, 3, whole))
     assert (now.leader, now.isr) == (3, (3,))
+
+
+def test_report_from_before_an_unclean_election_does_not_depose_its_leader() -> None:
+    image = cluster_of(2, partitions=[((1, 2), (2,), NO_LEADER)], fenced=(2,))
+    earlier = {KEY: ReplicaReport(ReplicaState.NEVER_WRITTEN, partition_of(image).leader_epoch)}
+    image = after(image, decide_found_replicas(image, 1, {1: earlier}, may_be_unclean=always))
+    assert partition_of(image).leader == 1
+
+    assert partition_of(start(image, 1, earlier)) == partition_of(image)
+    present = {KEY: ReplicaReport(ReplicaState.LOST_RECORDS, partition_of(image).leader_epoch)}
+    assert partition_of(start(image, 1, present)).leader == NO_LEADER
