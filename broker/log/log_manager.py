@@ -77,7 +77,7 @@ class LogManager:
 
         It must be False if appends are not written to the journal: a later replay would apply old entries over newer
         records. `new_creation_id` returns random numbers above 0, see partition_directory.py."""
-        self._new_creation_id = new_creation_id
+        self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
         self.data_directory = data_directory
         self.logs: dict[TopicIdPartition, PartitionLog] = {}
@@ -194,13 +194,24 @@ class LogManager:
     def _decide_later_segments(self) -> None:
         self._opening.decide_later_segments(has_lost_power=self.disk.exists(self._path(MAY_LACK_RECORDS)))
 
-    def journal_returned(self, journal: Journal) -> None:
+    def journal_returned(self, journal: Journal) -> list[TopicIdPartition]:
         """Directories that were put back get an entry, so that the entries after it apply to them. Call it after each
-        replay, before anything is appended."""
-        for log in self._opening.take_returned():
-            if not log.is_closed:
-                payload = encode_truncate(log.topic_id, log.partition, log.log_end_offset, log.creation_id)
-                journal.enqueue(TRUNCATE, [payload])
+        replay, before anything is appended. Returns their partitions."""
+        returned = [log for log in self._opening.take_returned() if not log.is_closed]
+        for log in returned:
+            payload = encode_truncate(log.topic_id, log.partition, log.log_end_offset, log.creation_id)
+            journal.enqueue(TRUNCATE, [payload])
+        return [(log.topic_id, log.partition) for log in returned]
+
+    def name_returned(self, journal: Journal) -> None:
+        """`journal_returned` at the start, while no other thread commits. Raises StorageError.
+
+        The checkpoint files name these directories at once. Otherwise the next start would take them for put back
+        again, and refuse them if a power failure has cut records that were not synced."""
+        if keys := self.journal_returned(journal):
+            while journal.commit() < journal.next_sequence - 1:
+                continue
+            self.name_directories(keys)
 
     def _finish_replay(self, now_ms: int) -> None:
         opened: list[LogReplay] = []
@@ -282,8 +293,19 @@ class LogManager:
     def find(self, topic_id: bytes, partition: int) -> PartitionLog | None:
         return self.logs.get((topic_id, partition))
 
+    def had_directory(self, key: TopicIdPartition) -> bool:
+        """Whether the journal or the checkpoint files may describe a directory of this replica, which has no log."""
+        in_journal = key in self.journalled_without_log or key in self._opening.mentioned_without_log
+        return in_journal or key in self.files.creation_ids
+
     def get_or_create(
-        self, topic: str, topic_id: bytes, partition: int, *, config: LogConfig | None = None
+        self,
+        topic: str,
+        topic_id: bytes,
+        partition: int,
+        *,
+        config: LogConfig | None = None,
+        creation_id: int | None = None,
     ) -> PartitionLog:
         """Returns the log of a partition and creates it if necessary. Raises StorageError if it is offline or cannot be
         created.
@@ -300,9 +322,11 @@ class LogManager:
             if self.keeps_unassigned or former_id in (None, topic_id):
                 raise StorageError(reason)
             self._set_aside_offline(topic, partition, former_id)
-        return self._create(topic, topic_id, partition, config or self._config_of(topic))
+        return self._create(topic, topic_id, partition, config or self._config_of(topic), creation_id)
 
-    def _create(self, topic: str, topic_id: bytes, partition: int, config: LogConfig) -> PartitionLog:
+    def _create(
+        self, topic: str, topic_id: bytes, partition: int, config: LogConfig, creation_id: int | None
+    ) -> PartitionLog:
         directory = self._directories.path(topic, partition)
         former = self._by_name.get((topic, partition))
         if former is None:
@@ -320,7 +344,7 @@ class LogManager:
         elif self.disk.exists(directory):
             # Put there while this node runs, or left by a deletion that failed.
             self._directories.set_aside(topic, partition, topic_id)
-        identity = LogIdentity(directory, topic, topic_id, partition, self._new_creation_id())
+        identity = LogIdentity(directory, topic, topic_id, partition, creation_id or self.new_creation_id())
         self.files.begin_log(self.disk, identity)
         self.disk.make_directory(directory)
         self.disk.write_new(f"{directory}/{METADATA_FILE}", [encode_metadata(topic_id, identity.creation_id)])

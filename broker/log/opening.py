@@ -75,6 +75,8 @@ class LogOpening:
         self.replaced_ends = self._replaced.ends
         # Partitions that have records in the journal, but no log.
         self.journalled_without_log: set[TopicIdPartition] = set()
+        # The same for entries of any kind.
+        self.mentioned_without_log: set[TopicIdPartition] = set()
         self._disk = disk
         self._files = files
         self._closed_sizes = closed_sizes
@@ -268,6 +270,7 @@ class LogOpening:
         key = (decoded.topic_id, decoded.partition)
         replay = self._replays.get(key)
         if replay is None:
+            self.mentioned_without_log.add(key)
             if entry.kind in (APPEND, REMOVED, SYNCED):
                 self.journalled_without_log.add(key)
             return False

@@ -98,7 +98,7 @@ def open_storage(
             logs.checkpoint(0)
             journal = replace_journal(journal, filesystem, data)
     if flush != "os":
-        logs.journal_returned(journal)
+        logs.name_returned(journal)
     if flush != "commit" or not logs.offline:
         # Offline partitions may have records that are not in the journal. The next start must know it, too.
         store_boot_id(filesystem, data, boot_id, flush=flush)

@@ -8,6 +8,10 @@ One log that cannot be opened must not affect the others. It is offline:
 | the start could not open it (disk full, no file descriptors) | retried, after a replay of its journal entries |
 | it could not be created or read after the start | retried |
 | a sync failed | offline until a restart |
+
+**A replica that comes back** gets a new directory, but the journal may still have entries of the former one. So the
+journal first gets the entry that names the new directory, and that is only created when the entry is durable. Otherwise
+a start after a crash could not tell it from a damaged directory that an operator has put back.
 """
 
 from __future__ import annotations
@@ -45,6 +49,11 @@ class ReplicaLogs:
         self.offline = OfflineReplicas()
         # Called with each log that was created or opened.
         self.on_opened: Callable[[PartitionLog], None] = _sync_at_first_write
+        # Called when `open` can create the log of a replica that has come back.
+        self.on_named: Callable[[TopicIdPartition], None] = _open_later
+        # The creation ids of such logs: while the journal commits their entries, and during `on_named`.
+        self._announced: dict[TopicIdPartition, int] = {}
+        self._named: dict[TopicIdPartition, int] = {}
         # True until the first image is applied. A replica without a directory then lost it; later it is a new one.
         self._is_starting = True
         # Logs that are created, but not ready: the disk may refuse one of the steps.
@@ -56,7 +65,7 @@ class ReplicaLogs:
         self, topic: TopicImage, assigned: PartitionImage, config: LogConfig, copies: RemoteLog | None
     ) -> PartitionLog | None:
         """Returns the log, and creates it if necessary. None if it is offline, or if another replica may have its
-        records (`ReplicaFiles.must_wait`).
+        records (`ReplicaFiles.must_wait`), or until `on_named`.
 
         `copies`: what object storage has of the partition."""
         index, key = assigned.partition, (topic.topic_id, assigned.partition)
@@ -67,8 +76,13 @@ class ReplicaLogs:
             return None
         is_new = is_absent or key in self._unfinished
         is_missing = is_new and (key in self._files.missing or key in self._logs.journalled_without_log)
+        creation_id = self._named.pop(key, None)
         try:
-            log = self._logs.get_or_create(topic.name, topic.topic_id, index, config=config)
+            if is_absent and creation_id is None and self._comes_back(topic, assigned):
+                self._announce(key)
+                return None
+            self._announced.pop(key, None)
+            log = self._logs.get_or_create(topic.name, topic.topic_id, index, config=config, creation_id=creation_id)
             if is_new:
                 self._unfinished.add(key)
             _ = log.leader_epochs  # a leader needs them; reading them here keeps an error limited to this partition
@@ -77,7 +91,9 @@ class ReplicaLogs:
             if is_missing and len(assigned.replicas) == 1 and copies is not None:
                 # Continue after the records in object storage. Otherwise, new records would replace them.
                 log.truncate_fully_and_start_at(copies.end_offset)
-            if is_missing:
+            if creation_id is not None:
+                self._name_directory(key)
+            elif is_missing:
                 self._journal_restart(log)
         except StorageError as error:
             by_start, waits = (topic.name, index) in self._logs.offline, self._logs.will_reopen(topic.name, index)
@@ -90,6 +106,34 @@ class ReplicaLogs:
             self._files.missing.discard(key)
             _log_missing_directory(log, assigned.replicas)
         return log
+
+    def _comes_back(self, topic: TopicImage, assigned: PartitionImage) -> bool:
+        """Whether this follower had another directory. A leader that lost its directory does not wait."""
+        follows = assigned.leader != self._node_id and len(assigned.replicas) > 1
+        is_offline = (topic.name, assigned.partition) in self._logs.offline
+        return follows and not is_offline and self._logs.had_directory((topic.topic_id, assigned.partition))
+
+    def _announce(self, key: TopicIdPartition) -> None:
+        if key in self._announced:
+            return
+        creation_id = self._announced[key] = self._logs.new_creation_id()
+        payload = journal_entries.encode_restarted(*key, 0, creation_id)
+        try:
+            self._durability.append_durably(
+                journal_entries.RESTARTED, payload, partial(self._is_named, key, creation_id)
+            )
+        except StorageError:
+            del self._announced[key]
+            raise
+
+    def _is_named(self, key: TopicIdPartition, creation_id: int) -> None:
+        if self._announced.get(key) != creation_id:
+            return  # the replica was elected meanwhile, and got another directory
+        self._named[key] = self._announced.pop(key)
+        try:
+            self.on_named(key)
+        finally:
+            self._named.pop(key, None)
 
     def _journal_restart(self, log: PartitionLog) -> None:
         """This node had the replica before, but its directory is missing: a crash right after creation, or a lost
@@ -212,6 +256,10 @@ def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
 
 def _sync_at_first_write(log: PartitionLog) -> None:
     """Without a worker, the first write syncs the log's directory entries."""
+
+
+def _open_later(key: TopicIdPartition) -> None:
+    """Used until `on_named` is set."""
 
 
 def _ignore_durable() -> None:

@@ -79,6 +79,7 @@ class PartitionTable:
         self._logs = ReplicaLogs(
             logs, self.files, node_id=node_id, durability=durability, end_of_iteration=end_of_iteration
         )
+        self._logs.on_named = self._open_named
         self._group_commit = GroupCommit(durability, end_of_iteration)
         # Produce requests call these, so they are those of `GroupCommit`, without another call.
         self.schedule_write = self._group_commit.schedule_write
@@ -295,6 +296,11 @@ class PartitionTable:
         if partition is not None:
             self._copy_changed(partition)
             self._assign_role(partition, assigned)
+
+    def _open_named(self, key: TopicIdPartition) -> None:
+        topic = self._image.topics_by_id.get(key[0])
+        if topic is not None and not self._is_shutting_down:
+            self._apply(topic, topic.partitions[key[1]])
 
     @property
     def offline_count(self) -> int:
