@@ -87,9 +87,6 @@ class LogCleaner:
         offset = self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
         return offset if offset <= log.log_end_offset else 0  # the directory was put back from an older copy
 
-    def is_compacting(self, log: PartitionLog) -> bool:
-        return self._running is not None and self._running.log is log
-
     def start_over(self, log: PartitionLog) -> None:
         """All of the log counts as not compacted, also after a crash. Raises StorageError."""
         self._logs.files.forget_cleaned(self._logs.disk, log)

@@ -95,7 +95,8 @@ class Housekeeping:
         self._checkpoint_lock = asyncio.Lock()
         # The log cleaner runs one compaction at a time.
         self._compaction_lock = asyncio.Lock()
-        # The partition whose retention check waits for the end of its compaction.
+        # The log that is being compacted, and its partition if a retention check waits for that.
+        self._compacting: PartitionLog | None = None
         self._postponed_retention: Partition | None = None
 
     def start(self, background: BackgroundTasks) -> None:
@@ -218,7 +219,7 @@ class Housekeeping:
         log = partition.log
         if log.failure:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
-        if self._cleaner.is_compacting(log):
+        if log is self._compacting:
             # The compaction would have to start again, and a long one would never end.
             self._postponed_retention = partition
             return False
@@ -267,7 +268,11 @@ class Housekeeping:
 
     async def _compact_one(self, work: Cleanable) -> bool:
         """Returns False if the next compaction should wait for the back-off."""
-        may_continue = await self._run_compaction(work)
+        self._compacting = work.log
+        try:
+            may_continue = await self._run_compaction(work)
+        finally:
+            self._compacting = None
         partition, self._postponed_retention = self._postponed_retention, None
         if partition is not None and self._retain(partition):
             await self._free_space([partition.log])
@@ -300,7 +305,7 @@ class Housekeeping:
         return self._changing_files()
 
     async def prepare_replacement(self, log: PartitionLog) -> None:
-        if self._cleaner.is_compacting(log):
+        if log is self._compacting:
             async with self._compaction_lock:
                 pass  # no other compaction of a damaged log begins
         async with self._checkpoint_lock:
