@@ -12,6 +12,7 @@ from millstream.broker.cli.output import show, show_json, show_rows
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
     NEXT_STEPS,
+    STALLED,
     STOPPED,
     MirrorStatus,
     TopicStatus,
@@ -39,6 +40,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
             "source": status.bootstrap_servers,
             "topics": len(status.topics),
             "failed": sum(topic.state == "FAILED" or _has_failed(topic) for topic in status.topics),
+            "stalled": sum(any(each.state == STALLED for each in topic.partitions) for topic in status.topics),
             "lag": _total_lag(status),
             "problem": status.problem or None,
         }
@@ -49,6 +51,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
         "source": "OTHER CLUSTER",
         "topics": "TOPICS",
         "failed": "FAILED",
+        "stalled": "STALLED",
         "lag": "LAG",
         "problem": "PROBLEM",
     }

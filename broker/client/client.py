@@ -224,6 +224,15 @@ class Client:
             groups.setdefault(id(connection), (connection, []))[1].append((topic, partition))
         return list(groups.values())
 
+    def with_leader(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
+        """Those that have a leader now. A request about another partition would wait for one until the timeout."""
+        wanted = list(partitions)
+        if not wanted:
+            return []
+        topics = self.retry(lambda: self.metadata(sorted({topic for topic, _ in wanted}))).topics
+        led = {(one.name, each.partition_index) for one in topics for each in one.partitions if each.leader_id >= 0}
+        return [one for one in wanted if one in led]
+
     # --- connections -----------------------------------------------------------------------------------
 
     def disconnect(self) -> None:

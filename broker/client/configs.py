@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.config_numbers import AlterOperation, ConfigSource, ConfigType, ResourceType
 from millstream.protocol.messages.configs import (
     AlterableConfig,
@@ -19,9 +19,12 @@ from millstream.protocol.messages.configs import (
     DescribeConfigsResponse,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
+    ListConfigResourcesRequest,
+    ListConfigResourcesResponse,
 )
 
 TOPICS_PER_REQUEST = 1000
+LIST_ANY_KIND_MIN_VERSION = 1
 
 SOURCES: Mapping[int, str] = {
     ConfigSource.UNKNOWN: "unknown",
@@ -87,19 +90,31 @@ def describe_topics_configs(
     """The configuration of many topics, by name. Topics that no longer exist are left out.
 
     `refused` receives the errors of single topics. Without it, the first one is raised."""
+    return describe_many_configs(client, ResourceType.TOPIC, topics, keys=keys, refused=refused)
+
+
+def describe_many_configs(
+    client: Client,
+    kind: ResourceType,
+    names: Sequence[str],
+    *,
+    keys: list[str] | None = None,
+    refused: dict[str, KafkaError] | None = None,
+) -> dict[str, dict[str, DescribeConfigsResourceResult]]:
+    """As `describe_topics_configs`, for topics or groups."""
     found = {}
-    for start in range(0, len(topics), TOPICS_PER_REQUEST):
+    for start in range(0, len(names), TOPICS_PER_REQUEST):
         request = DescribeConfigsRequest(
             resources=[
-                DescribeConfigsResource(resource_type=ResourceType.TOPIC, resource_name=topic, configuration_keys=keys)
-                for topic in topics[start : start + TOPICS_PER_REQUEST]
+                DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)
+                for name in names[start : start + TOPICS_PER_REQUEST]
             ]
         )
         for result in client.send_to_any(request, DescribeConfigsResponse).results:
             if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 continue
             try:
-                check(result.error_code, result.error_message, about=about(ResourceType.TOPIC, result.resource_name))
+                check(result.error_code, result.error_message, about=about(kind, result.resource_name))
             except KafkaError as error:
                 if refused is None:
                     raise
@@ -108,6 +123,15 @@ def describe_topics_configs(
             configs = sorted(result.configs, key=lambda config: config.name)
             found[result.resource_name] = {config.name: config for config in configs}
     return found
+
+
+def list_configured(client: Client, kind: ResourceType) -> list[str]:
+    """The resources of this kind that have settings. Empty if the cluster cannot list them (before Kafka 4.1)."""
+    if client.any().api_versions.get(ApiKey.LIST_CONFIG_RESOURCES, (0, 0))[1] < LIST_ANY_KIND_MIN_VERSION:
+        return []
+    response = client.send_to_any(ListConfigResourcesRequest(resource_types=[kind]), ListConfigResourcesResponse)
+    check(response.error_code, None, about="cannot list the resources")
+    return [each.resource_name for each in response.config_resources]
 
 
 def alter_configs(

@@ -5,7 +5,8 @@ from __future__ import annotations
 import socket
 import ssl
 import struct
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
@@ -27,6 +28,8 @@ AnyApi = ApiKey | PrivateApiKey
 
 CLIENT_ID = "millstream-cli"
 CONNECT_TIMEOUT_S = 10.0
+# How much longer a response may take when the client has exceeded a quota.
+THROTTLE_S_MAX = 300.0
 
 # Larger than any response to our requests: a larger size means that the peer is not a Kafka broker.
 RESPONSE_BYTES_MAX = 1 << 30
@@ -54,9 +57,11 @@ class Connection:
         self._client_id = client_id
         self._correlation_id = 0
         self._timeout_s = timeout_s
+        # KIP-219: after a response with a throttle time, the broker reads no request until then.
+        self._muted_until_s = 0.0
         self._socket = open_socket((host, port), timeout_s, security, client_id=client_id)
         # Minimum and maximum supported version, by API key.
-        self.api_versions = self._fetch_api_versions()
+        self.api_versions = _api_versions(self._exchange, self.address)
 
     def version(self, api: AnyApi, *, max_version: int | None = None) -> int:
         """The newest version of `api` that both sides support, up to `max_version`."""
@@ -81,8 +86,11 @@ class Connection:
 
         `extra_wait_s` is added to the timeout. JoinGroup needs it: the broker waits for the group's other members.
         """
-        self._socket.settimeout(self._timeout_s + extra_wait_s)
-        return self._exchange(request, response_class, self.version(_api_of(request), max_version=max_version))
+        self._socket.settimeout(self._timeout_s + extra_wait_s + max(0.0, self._muted_until_s - time.monotonic()))
+        response = self._exchange(request, response_class, self.version(_api_of(request), max_version=max_version))
+        if throttle_ms := getattr(response, "throttle_time_ms", 0):
+            self._muted_until_s = time.monotonic() + min(throttle_ms / 1000, THROTTLE_S_MAX)
+        return response
 
     def send_without_response(self, request: Request, *, max_version: int | None = None) -> None:
         """Send a Produce request with acks=0, which has no response."""
@@ -97,17 +105,6 @@ class Connection:
 
     def close(self) -> None:
         self._socket.close()
-
-    def _fetch_api_versions(self) -> dict[int, tuple[int, int]]:
-        request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
-        response = self._exchange(request, ApiVersionsResponse, 3)
-        if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
-            response = self._exchange(ApiVersionsRequest(), ApiVersionsResponse, 0)
-        if response.error_code != ErrorCode.NONE:
-            raise ClientError(
-                f"the broker at {self.address} rejected the ApiVersions request: {ErrorCode(response.error_code).name}"
-            )
-        return {entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys}
 
     def _exchange(self, request: Request, response_class: type[R], version: int) -> R:
         with _lost(self.address):
@@ -152,15 +149,33 @@ def _log_in(connected: socket.socket, login: ClientExchange, address: Address, c
     # Imported late, to keep the start of the commands fast that need no login.
     from millstream.broker.security import LoginFailed, next_login_request
 
+    def exchange(request: Request, response_class: type[R], version: int) -> R:
+        with _lost(_text(address)):
+            return _exchange(connected, request, response_class, RequestHeader(_api_of(request), version, 0, client_id))
+
+    # Kafka 2.1 only has version 0 of SaslAuthenticate.
+    offered = _api_versions(exchange, _text(address))
     try:
         step = next_login_request(login)
         while step is not None:
             request, response_class, version = step
-            with _lost(_text(address)):
-                header = RequestHeader(_api_of(request), version, 0, client_id)
-                step = next_login_request(login, _exchange(connected, request, response_class, header))
+            _, newest = offered.get(_api_of(request), (version, version))
+            step = next_login_request(login, exchange(request, response_class, min(version, newest)))
     except LoginFailed as error:
         raise ClientError(f"the login at {_text(address)} failed: {error}") from None
+
+
+def _api_versions(
+    exchange: Callable[[Request, type[ApiVersionsResponse], int], ApiVersionsResponse], address: str
+) -> dict[int, tuple[int, int]]:
+    request = ApiVersionsRequest(client_software_name="millstream", client_software_version="0")
+    response = exchange(request, ApiVersionsResponse, 3)
+    if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
+        response = exchange(ApiVersionsRequest(), ApiVersionsResponse, 0)
+    if response.error_code != ErrorCode.NONE:
+        code = ErrorCode(response.error_code)
+        raise ClientError(f"the broker at {address} rejected the ApiVersions request: {code.name}")
+    return {entry.api_key: (entry.min_version, entry.max_version) for entry in response.api_keys}
 
 
 # --- bytes on a socket --------------------------------------------------------------------------------------------

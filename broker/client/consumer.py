@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import RETRY_BACKOFF_S, Client, TopicPartition
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
 from millstream.protocol import ErrorCode, KafkaError
@@ -18,6 +19,7 @@ from millstream.protocol.messages.fetch import (
     FetchTopic,
     PartitionData,
 )
+from millstream.protocol.primitives import ZERO_UUID
 from millstream.protocol.records import (
     LOG_OVERHEAD,
     BatchHeader,
@@ -108,44 +110,64 @@ def fetch(
     *,
     read_committed: bool = False,
     partition_bytes: int = PARTITION_BYTES,
+    max_bytes: int = FETCH_BYTES,
     max_wait_ms: int = MAX_WAIT_MS,
     last_epochs: Mapping[TopicPartition, int] | None = None,
 ) -> list[tuple[TopicPartition, PartitionData]]:
     """The batches from these offsets on, as the leader of the partitions stores them.
 
     The first batch can begin earlier, and the last one can be incomplete. `last_epochs`: the leader epochs of the
-    records before the offsets. If the log has lost these records, the answer has `diverging_epoch` (KIP-595)."""
-    topics: dict[str, FetchTopic] = {}
+    records before the offsets. If the log has lost these records, the answer has `diverging_epoch` (KIP-595).
+
+    The leader fills the answer in the order of `positions`. It has no partitions if the client exceeds a quota."""
+    topics: list[FetchTopic] = []
     for (topic, partition), offset in positions.items():
         wanted = FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=partition_bytes)
         if last_epochs is not None:
             wanted.last_fetched_epoch = last_epochs[topic, partition]
-        topics.setdefault(topic, FetchTopic(topic=topic)).partitions.append(wanted)
+        add_in_order(topics, wanted, topic)
     request = FetchRequest(
         replica_id=CONSUMER_REPLICA,
         max_wait_ms=max_wait_ms,
         min_bytes=1,
-        max_bytes=FETCH_BYTES,
+        max_bytes=max_bytes,
         isolation_level=int(read_committed),
-        topics=list(topics.values()),
+        topics=topics,
     )
     response = connection.send(request, FetchResponse, max_version=FETCH_BY_NAME_MAX_VERSION)
     check(response.error_code, None, about="fetch failed")
     return [((topic.topic, data.partition_index), data) for topic in response.responses for data in topic.partitions]
 
 
-def last_batch(client: Client, partition: TopicPartition, end: int) -> tuple[int, int] | None:
-    """Offset and checksum of the batch that ends at `end`. Two logs that have the same one are equal up to there.
+def add_in_order(topics: list[FetchTopic], wanted: FetchPartition, name: str, topic_id: bytes = ZERO_UUID) -> None:
+    """Add a partition to the end of a request, also if its topic is there already.
 
-    None if there is no such batch, if it has the format before Kafka 0.11, or if the partition cannot be read now."""
-    try:
-        [(_, data)] = fetch(client.leader(*partition), {partition: end - 1}, partition_bytes=1, max_wait_ms=0)
-        if data.error_code or not data.records:
-            return None
-        header = read_batch_header(data.records)
-    except KafkaError:
-        return None
-    return (header.base_offset, header.crc) if header.next_offset == end else None
+    Only the first partition with records may exceed the limits (KIP-74), so each must be able to come first."""
+    if not topics or topics[-1].topic != name:
+        topics.append(FetchTopic(topic=name, topic_id=topic_id))
+    topics[-1].partitions.append(wanted)
+
+
+def fetch_batch(
+    client: Client, partition: TopicPartition, offset: int, *, read_committed: bool = False, last_epoch: int = -1
+) -> PartitionData:
+    """The answer with the one batch that has this offset, or the next batch. It can have an error code.
+
+    If a quota leaves the partition out, this asks again until the timeout. Raises ClientError or KafkaError."""
+    deadline = time.monotonic() + client.timeout_ms / 1000
+    while True:
+        for _, data in fetch(
+            client.leader(*partition),
+            {partition: offset},
+            read_committed=read_committed,
+            partition_bytes=1,
+            max_wait_ms=0,
+            last_epochs={partition: last_epoch},
+        ):
+            return data
+        if time.monotonic() > deadline:
+            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED, "a quota prevents reading {}-{}".format(*partition))
+        time.sleep(RETRY_BACKOFF_S)
 
 
 def _check(progress: Progress, partition: TopicPartition, data: PartitionData) -> None:

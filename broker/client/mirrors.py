@@ -17,11 +17,14 @@ from millstream.protocol.messages.internal import MirrorsRequest, MirrorsRespons
 
 # The state of a copy that has become an ordinary topic.
 STOPPED = "STOPPED"
+# Shown in place of MIRRORING for a partition that does not advance, although records wait or may wait.
+STALLED = "STALLED"
 # What happens next in the states that are not explained by a reason.
 NEXT_STEPS = {
     "PAUSED": "`millstream mirrors resume {}` continues",
     "LOG_TRUNCATION": "the copy is being compared with its source, and then goes on by itself",
     "STOPPING": "the copy accepts writes soon, without a further command",
+    STALLED: "nothing is copied although records wait, or may wait. The mirror keeps trying",
     STOPPED: "the topic accepts writes. When all do, `millstream mirrors delete {}` removes the mirror",
 }
 # A node first copies what is missing, and thousands of groups and schemas take minutes. Without an answer, nobody would
@@ -153,6 +156,7 @@ class Totals(msgspec.Struct, omit_defaults=True):
     lag: int | None = None
     behind_ms: int | None = None
     lost_records: int = 0
+    stalled_partitions: int = 0
 
     def add(self, lag: int | None, behind_ms: int | None) -> None:
         if lag is not None:

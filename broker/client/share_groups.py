@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.errors import check
+from millstream.broker.client.offsets import end_offsets
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.share_groups import (
     DEAD_LETTERS_TAG,
@@ -91,6 +92,31 @@ def describe_queue(client: Client, group: str) -> Queue:
 
 def share_offsets(client: Client, group: str) -> dict[TopicPartition, ShareOffset]:
     return describe_queue(client, group).partitions
+
+
+class SharePosition(NamedTuple):
+    """The group has finished all records before `start`, and `finished` later ones. None if that is not known."""
+
+    start: int
+    finished: int | None
+
+
+def share_positions(client: Client, group: str, topics: Collection[str]) -> dict[TopicPartition, SharePosition]:
+    """Where a group goes on in these topics. The stored start offset can be that before the last acknowledgement."""
+    read = [one for one, each in share_offsets(client, group).items() if one[0] in topics and each.start is not None]
+    # The ends come first: the lag then counts at least the records up to them.
+    ends = end_offsets(client, client.with_leader(read))
+    found = {}
+    for one, each in share_offsets(client, group).items():
+        if one[0] not in topics or each.start is None:
+            continue
+        if one in ends and (each.lag == 0 or each.start >= ends[one]):
+            found[one] = SharePosition(max(each.start, ends[one]), 0)
+        elif one in ends and each.lag is not None:
+            found[one] = SharePosition(each.start, max(0, ends[one] - each.start - each.lag))
+        else:
+            found[one] = SharePosition(each.start, None)
+    return found
 
 
 def set_start_offsets(client: Client, group: str, offsets: Mapping[TopicPartition, int]) -> None:

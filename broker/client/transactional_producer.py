@@ -2,12 +2,14 @@
 (KIP-98), which all releases since Kafka 0.11 serve.
 
 A new producer with the same transactional id ends the open transaction of the former one, and fences it. After an
-error, begin again with a new producer: nothing of the open transaction stays.
+error, begin again with a new producer: nothing of the open transaction stays. But a batch that was certainly not
+written is no error: the transaction goes on without it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.connection import Connection
@@ -39,6 +41,25 @@ RETRY_S = 0.01
 ACKS_ALL = -1
 SEQUENCE_MASK = 0x7FFF_FFFF
 
+# A broker answers with these before it appends anything. After other errors, the batch may be in the log.
+NOT_WRITTEN = frozenset(
+    {
+        ErrorCode.CORRUPT_MESSAGE,
+        ErrorCode.INVALID_RECORD,
+        ErrorCode.INVALID_TIMESTAMP,
+        ErrorCode.INVALID_TOPIC_EXCEPTION,
+        ErrorCode.MESSAGE_TOO_LARGE,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.POLICY_VIOLATION,
+        ErrorCode.RECORD_LIST_TOO_LARGE,
+        ErrorCode.TOPIC_AUTHORIZATION_FAILED,
+        ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
+        ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
+    }
+)
+# AddPartitionsToTxn refuses single partitions with these.
+NOT_ADDED = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+
 # Encodes a batch for a producer id, its epoch and the sequence number of the first record. Returns the batch, and how
 # many records it has.
 EncodeBatch = Callable[[int, int, int], tuple[bytes, int]]
@@ -52,6 +73,17 @@ class BatchRefused(KafkaError):
         self.partition = partition
 
 
+@dataclass(slots=True)
+class Written:
+    """The offset of the first record of each batch that was written, and why the others were not."""
+
+    offsets: dict[TopicPartition, int] = field(default_factory=dict)
+    refused: dict[TopicPartition, BatchRefused] = field(default_factory=dict)
+
+    def refuse(self, partition: TopicPartition, code: ErrorCode, message: str | None = None) -> None:
+        self.refused[partition] = BatchRefused(code, message or code.name, partition)
+
+
 class TransactionalProducer:
     """For one thread. A transaction begins with the first `write`. All methods raise ClientError or KafkaError."""
 
@@ -63,21 +95,25 @@ class TransactionalProducer:
         self._added: set[TopicPartition] = set()
         self._producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
-    def write(self, batches: Mapping[TopicPartition, EncodeBatch]) -> dict[TopicPartition, int]:
-        """Write one batch to each partition. Returns the offset of its first record."""
+    def write(self, batches: Mapping[TopicPartition, EncodeBatch]) -> Written:
+        """Write one batch to each partition. Raises BatchRefused if a refused one may be in the log nevertheless."""
+        written = Written()
         if new := batches.keys() - self._added:
-            self._client.retry(lambda: self._add(new), interval_s=RETRY_S)
-            self._added |= new
+            # The transaction could not end before each of its partitions has a leader.
+            for one in new.difference(self._client.with_leader(new)):
+                written.refuse(one, ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader, or does not exist")
+            self._client.retry(lambda: self._add(new, written), interval_s=RETRY_S)
         encoded = {
             one: encode(self._producer_id, self._producer_epoch, self._sequences.get(one, 0))
             for one, encode in batches.items()
+            if one not in written.refused
         }
-        offsets: dict[TopicPartition, int] = {}
+        sent: set[TopicPartition] = set()
         # A repeated batch has the same sequence number, so the broker writes it once.
-        self._client.retry(lambda: self._send({one: data for one, (data, _) in encoded.items()}, offsets))
-        for one, (_, count) in encoded.items():
-            self._sequences[one] = (self._sequences.get(one, 0) + count) & SEQUENCE_MASK
-        return offsets
+        self._client.retry(lambda: self._send({one: data for one, (data, _) in encoded.items()}, written, sent))
+        for one in written.offsets:
+            self._sequences[one] = (self._sequences.get(one, 0) + encoded[one][1]) & SEQUENCE_MASK
+        return written
 
     def commit(self) -> None:
         if self._added:
@@ -92,7 +128,12 @@ class TransactionalProducer:
         check(response.error_code, None, about=f"transactional id {self._transactional_id}")
         return response.producer_id, response.producer_epoch
 
-    def _add(self, partitions: set[TopicPartition]) -> None:
+    def _add(self, new: set[TopicPartition], written: Written) -> None:
+        while partitions := new - written.refused.keys() - self._added:
+            self._add_all(partitions, written)
+
+    def _add_all(self, partitions: set[TopicPartition], written: Written) -> None:
+        """If the coordinator refuses one partition, it adds none."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
         for topic, index in partitions:
             topics.setdefault(topic, AddPartitionsToTxnTopic(name=topic)).partitions.append(index)
@@ -103,17 +144,29 @@ class TransactionalProducer:
             v3_and_below_topics=list(topics.values()),
         )
         response = self._coordinator().send(request, AddPartitionsToTxnResponse, max_version=ADD_PARTITIONS_MAX_VERSION)
-        for answered in response.results_by_topic_v3_and_below:
-            for result in answered.results_by_partition:
-                check(result.partition_error_code, None, about=f"{answered.name}-{result.partition_index}")
+        codes = {
+            (answered.name, result.partition_index): ErrorCode(result.partition_error_code)
+            for answered in response.results_by_topic_v3_and_below
+            for result in answered.results_by_partition
+        }
+        refused = {one: code for one, code in codes.items() if code in NOT_ADDED and one in partitions}
+        for one, code in refused.items():
+            written.refuse(one, code)
+        if not refused:
+            for one, code in codes.items():
+                check(code, None, about="{}-{}".format(*one))
+            self._added |= partitions
 
-    def _send(self, batches: Mapping[TopicPartition, bytes], offsets: dict[TopicPartition, int]) -> None:
-        for one in batches:
+    def _send(self, batches: Mapping[TopicPartition, bytes], written: Written, sent: set[TopicPartition]) -> None:
+        """`sent` has the partitions of earlier attempts, whose batches may have been appended."""
+        waiting = [one for one in batches if one not in written.offsets and one not in written.refused]
+        for one in waiting:
             try:
                 self._client.leader(*one)
             except KafkaError as error:
                 raise BatchRefused(error.code, error.message or error.code.name, one) from None
-        for connection, led in self._client.by_leader(one for one in batches if one not in offsets):
+        failure = None
+        for connection, led in self._client.by_leader(waiting):
             topics: dict[str, TopicProduceData] = {}
             for topic, index in led:
                 data = PartitionProduceData(index=index, records=batches[topic, index])
@@ -124,16 +177,19 @@ class TransactionalProducer:
                 timeout_ms=self._client.timeout_ms,
                 topic_data=list(topics.values()),
             )
-            response = connection.send(request, ProduceResponse, max_version=PRODUCE_MAX_VERSION)
-            for answered in response.responses:
+            repeated = sent.intersection(led)
+            sent.update(led)
+            for answered in connection.send(request, ProduceResponse, max_version=PRODUCE_MAX_VERSION).responses:
                 for result in answered.partition_responses:
-                    if not result.error_code:
-                        offsets[answered.name, result.index] = result.base_offset
-            for answered in response.responses:
-                for result in answered.partition_responses:
-                    if result.error_code:
-                        code = ErrorCode(result.error_code)
-                        raise BatchRefused(code, result.error_message or code.name, (answered.name, result.index))
+                    one, code = (answered.name, result.index), ErrorCode(result.error_code)
+                    if not code:
+                        written.offsets[one] = result.base_offset
+                    elif code in NOT_WRITTEN and one not in repeated:
+                        written.refuse(one, code, result.error_message)
+                    else:
+                        failure = BatchRefused(code, result.error_message or code.name, one)
+        if failure is not None:
+            raise failure
 
     def _commit(self) -> None:
         request = EndTxnRequest(

@@ -255,6 +255,8 @@ def _copy_topics(
     used = {*image.topics_by_id, *(topic_id for topic_id, _ in image.remote_logs)}
     used |= image.mirrors[change.mirror].deleted_copies
     kept = _kept_for_ever(image.mirrors[change.mirror])
+    if kept and "compact" in config.log_cleanup_policy:
+        kept = {**kept, "cleanup.policy": "delete"}
     for source in change.topics:
         existing = image.topics_by_name.get(source.name)
         try:

@@ -18,9 +18,9 @@ from typing import Protocol
 
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.mirrors import stepwise_sync
+from millstream.broker.mirrors.batches import PIECE_BYTES_MAX
 from millstream.broker.mirrors.copied_partition import CopiedPartition
 from millstream.broker.mirrors.source_reader import (
-    PIECE_BYTES_MAX,
     Compared,
     Delivery,
     Differs,

@@ -411,11 +411,11 @@ async def _sync(mirrors: Mirrors, command: SyncMirror) -> Outcome:
 
 
 async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) -> Outcome:
-    from millstream.broker.mirrors.outgoing import sync_groups_now
+    from millstream.broker.mirrors.outgoing import sync_now
 
     # First, because the offsets of groups can only be translated for records that were sent before.
     [status] = await _described(mirrors, name)
-    skipped, ends = await sync_groups_now(name, settings, mirrors.services)
+    skipped, ends = await sync_now(name, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
     return Outcome(
         messages=list(map(_sentence, skipped)),
@@ -446,6 +446,7 @@ async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:
     if name not in mirrors.refreshers:
         link.source.forget()
     run = MirrorRun(link.mirror, link.settings, mirrors.services, link.source, wanted)
+    run.states = (MirrorState.MIRRORING, MirrorState.PAUSED)
     await copy_the_rest(run)
     try:
         await sync_schema_settings(run)

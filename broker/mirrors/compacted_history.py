@@ -13,14 +13,12 @@ completely (`delete.retention.ms`) cannot show the last point.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import chain, islice
 from typing import NamedTuple
 
-from millstream.broker.client.client import Client, TopicPartition
-from millstream.broker.client.consumer import Progress, consume, fetch
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.consumer import fetch_batch
 from millstream.protocol.records import Record, read_batch_header
 
 # The last records before the end of the copy are compared: first those of so many offsets, and then of more.
@@ -46,39 +44,20 @@ def _digest(data: bytes) -> bytes:
     return blake2b(data, digest_size=16).digest()
 
 
-@dataclass(frozen=True, slots=True)
-class Side:
-    """A partition of the source, or its copy. All methods raise ClientError or KafkaError."""
+class Side(Log):
+    """A partition of the source, or its copy. Nothing is compacted from its last stable offset on."""
 
-    client: Client
-    partition: TopicPartition
-
-    def start(self) -> int:
-        return list_offsets(self.client, [self.partition], EARLIEST)[self.partition].offset
-
-    def end(self) -> int:
-        """The last stable offset: nothing is compacted from there on."""
-        return list_offsets(self.client, [self.partition], LATEST, read_committed=True)[self.partition].offset
-
-    def records(self, start: int, end: int) -> Iterator[Seen]:
-        progress = Progress({self.partition: start}, {self.partition: end}, read_committed=True)
-        for _, records in consume(self.client, progress):
-            yield from map(Seen.of, records)
+    def seen(self, start: int, end: int) -> Iterator[Seen]:
+        return map(Seen.of, self.records(start, end))
 
     def last_epoch(self, end: int) -> int | None:
         """The leader epoch of the batch that ends at `end`. None if this batch cannot be read now."""
-        [(_, data)] = fetch(self.client.leader(*self.partition), {self.partition: end - 1}, partition_bytes=1)
+        data = fetch_batch(self.client, self.partition, end - 1)
         return read_batch_header(data.records).partition_leader_epoch if data.records and not data.error_code else None
 
     def has_epoch(self, epoch: int, end: int) -> bool:
         """Whether this leader epoch is known, and does not end before `end`."""
-        [(_, data)] = fetch(
-            self.client.leader(*self.partition),
-            {self.partition: end},
-            partition_bytes=1,
-            max_wait_ms=0,
-            last_epochs={self.partition: epoch},
-        )
+        data = fetch_batch(self.client, self.partition, end, last_epoch=epoch)
         return not data.error_code and data.diverging_epoch.epoch < 0
 
 
@@ -92,7 +71,7 @@ def have_same_history(source: Side, copy: Side, end: int) -> bool:
         return False  # nothing is left to compare
     while True:
         first = max(start, end - count)
-        there, here = ({each.offset: each for each in side.records(first, end)} for side in (source, copy))
+        there, here = ({each.offset: each for each in side.seen(first, end)} for side in (source, copy))
         shared = there.keys() & here.keys()
         if any(there[offset] != here[offset] for offset in shared):
             return False
@@ -102,7 +81,7 @@ def have_same_history(source: Side, copy: Side, end: int) -> bool:
             return False
         count *= 10
     last_shared = max(shared, default=-1)
-    newer = islice(source.records(end, source_end), NEWER_MAX)
+    newer = islice(source.seen(end, source_end), NEWER_MAX)
     return _were_replaced(there.values(), last_shared, here.values()) and _were_replaced(
         here.values(), last_shared, chain(there.values(), newer)
     )

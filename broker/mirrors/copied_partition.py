@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import msgspec
 
@@ -49,6 +49,8 @@ class Progress:
     # The copy had everything that the source had at this time.
     complete_s: float | None = None
     bytes_copied: int = 0
+    # When the copy last got records, had all of them, or did not have to copy.
+    advanced_s: float = field(default_factory=lambda: time.monotonic())
 
 
 class CopiedPartition:
@@ -62,7 +64,11 @@ class CopiedPartition:
         self.reader: SourceReader | None = None
         self.problem = ""
         self.failures = 0
+        # The last leader epoch that the source has refused, although its metadata have it.
+        self.refused_epoch: int | None = None
         self.retry_at_s = 0.0
+        # False while its state does not ask for records, such as during a pause.
+        self.is_wanted = True
         # The copy is becoming an ordinary partition. `failures` and `retry_at_s` are now about that, not the source.
         self.is_stopping = False
         # The work that runs for this partition, such as a report to the controller. One at a time.
@@ -145,6 +151,8 @@ class CopiedPartition:
         """The batches of this answer were appended."""
         self.problem, self.failures, self.has_compared = "", 0, True
         self.progress.source_end, self.progress.answered_s = fetched.high_watermark, fetched.answered_s
+        if fetched.pieces or self.end_offset >= fetched.high_watermark:
+            self.progress.advanced_s = time.monotonic()
         if self._awaited is None:
             self._awaited = (fetched.high_watermark, fetched.answered_s)
         if self.end_offset >= self._awaited[0]:
@@ -180,12 +188,14 @@ class CopiedPartition:
 
     def last_checksum(self) -> int | None:
         """That of the last batch. None if there is none, or if compaction may have changed it on either side."""
-        log = self.partition.log
-        if log.config.compact or self.is_empty:
-            return None
+        return None if self.partition.log.config.compact or self.is_empty else read_batch_header(self.last_batch()).crc
+
+    def last_batch(self) -> bytes:
+        """Empty if there is none. Raises StorageError."""
+        if self.is_empty:
+            return b""
         self._write_out()
-        found = log.read(log.log_end_offset - 1, max_bytes=1, max_offset=log.log_end_offset)
-        return read_batch_header(found.records).crc
+        return bytes(self.partition.log.read(self.end_offset - 1, max_bytes=1, max_offset=self.end_offset).records)
 
     # --- truncations: they end the leadership, and this node leads again when they are durable --------------------
 

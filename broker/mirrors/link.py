@@ -22,9 +22,10 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from millstream.broker.client.comparing import batches_agree
 from millstream.broker.client.errors import ClientError
 from millstream.broker.controller.mirrors import EPOCH_MARGIN
-from millstream.broker.event_loop.background import Drainer, growing_pause_s, short_pauses
+from millstream.broker.event_loop.background import Drainer, growing_pause_s, in_worker, short_pauses
 from millstream.broker.metadata import (
     MetadataPublisher,
     Mirror,
@@ -160,6 +161,8 @@ class Link:
         if self.copies.get(copy.key) is not copy:
             return
         state = self._states.state_of(copy)
+        if state not in READ_STATES or not copy.is_wanted:
+            copy.is_wanted, copy.progress.advanced_s = state in READ_STATES, time.monotonic()
         if state not in READ_STATES:
             self._stop_reading(copy)
         if state is MirrorState.STOPPING and not copy.is_stopping:
@@ -230,16 +233,18 @@ class Link:
         # A source that was restored from a backup can use the same leader epochs again, for other records.
         was_away = copy.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
         must_compare = was_away or self._states.state_of(copy) is MirrorState.LOG_TRUNCATION or not is_identified
+        is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == copy.refused_epoch
         position = Position(
             topic=metadata.topics[partition.topic].name or "",  # the copy can have another one
             topic_id=source_id,
             partition=partition.index,
             offset=copy.end_offset,
-            leader_epoch=leader.leader_epoch,
+            leader_epoch=-1 if is_epoch_wrong else leader.leader_epoch,
             copied_epoch=copy.copied_epoch,
             last_checksum=copy.last_checksum() if must_compare else None,
             start_time_ms=None if copy.end_offset else self.settings.mirror_start_time,
             start_records=None if copy.end_offset else self.settings.mirror_start_records,
+            copied_end=copy.end_offset,
         )
         reader = self._readers.get(leader.broker_id) or self._start_reader(leader.broker_id, metadata)
         self._read_from(copy, position, reader)
@@ -325,7 +330,16 @@ class Link:
         elif isinstance(delivery, Compared):
             self._lost_at_source(copy, copy.cut_offset(delivery.leader_epoch, delivery.end_offset))
         else:
-            self._begin(copy, self._states.differs(copy))
+            self._begin(copy, self._compare_records(copy, delivery, reader))
+
+    async def _compare_records(self, copy: CopiedPartition, differs: Differs, reader: SourceReader) -> None:
+        """Go on if the source only has other batches, with the same records."""
+        agree = await in_worker(batches_agree, copy.last_batch(), differs.records, copy.end_offset)
+        # Compaction on either side can have removed the records that both had.
+        if not (agree or (agree is None and (copy.is_empty or copy.partition.log.config.compact))):
+            await self._states.differs(copy)
+        elif reader in self._readers.values() and self._states.state_of(copy) in READ_STATES:
+            self._read_from(copy, replace(differs.position, is_compared=True, may_overlap=True), reader)
 
     def _lost_at_source(self, copy: CopiedPartition, offset: int) -> None:
         accepts_loss = self.settings.mirror_unclean_leader_election_enable == "true"
@@ -336,10 +350,14 @@ class Link:
         if refused.start_offset > copy.end_offset:
             # Read what the source still has. Its first batch can begin before its log start.
             self._read_from(copy, replace(position, offset=refused.start_offset, is_compared=True), reader)
-        elif refused.code is ErrorCode.OFFSET_OUT_OF_RANGE:
+        elif refused.code is ErrorCode.OFFSET_OUT_OF_RANGE and refused.end_offset >= 0:
             self._lost_at_source(copy, refused.end_offset)
         elif refused.code in MOVED:
+            if refused.code in (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.UNKNOWN_LEADER_EPOCH):
+                copy.refused_epoch = position.leader_epoch
             self._back_off(copy, f"the partition moved at the source ({refused.code.name})", soon=True)
+        elif refused.code in (ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD):
+            self._back_off(copy, f"the source sends a damaged batch at offset {position.offset}")
         else:
             self._back_off(copy, f"the source refuses to send records: {refused.code.name}")
 

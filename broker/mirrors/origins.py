@@ -14,6 +14,7 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import copied_topics
 from millstream.broker.config import ConfigError
 from millstream.broker.metadata import MetadataImage, is_internal
+from millstream.broker.mirrors.outgoing_offsets import TABLE_TOPIC
 from millstream.broker.mirrors.settings import parse_settings
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
@@ -51,8 +52,6 @@ def _sent_topics(image: MetadataImage, cluster_id: str) -> set[str]:
             continue
         with suppress(ConfigError):  # it cannot write anything
             settings = parse_settings(mirror.settings)
-            from millstream.broker.mirrors.outgoing_copy import TABLE_TOPIC
-
             topics = [topic for topic in image.topics_by_name if not is_internal(topic)]
             found.add(TABLE_TOPIC.format(mirror.name))
             found |= {settings.copy_name(topic) for topic in topics if settings.copies_topic(topic)}

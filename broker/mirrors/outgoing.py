@@ -8,8 +8,10 @@ run the mirror for a moment, the transactional id fences the former one.
 
 | module | contents |
 |---|---|
-| `outgoing_copy.py` | one connection: rounds of records, and the offsets of groups |
-| `outgoing_topics.py` | topics at the target, and where a copy begins |
+| `outgoing_copy.py` | one connection: which partitions it copies, and when it refreshes the rest |
+| `outgoing_rounds.py` | the transactions with records |
+| `outgoing_topics.py` | topics at the target, their settings, and where a copy begins |
+| `outgoing_groups.py` | settings and translated offsets of groups |
 | `outgoing_records.py` | committed records as batches of a producer |
 | `outgoing_offsets.py` | the table of offsets |
 """
@@ -22,20 +24,17 @@ import threading
 import time
 
 from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import MirrorStatus, PartitionStatus, Skipped, TopicStatus
+from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, Skipped, TopicStatus
 from millstream.broker.client.offsets import LATEST, list_offsets
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.mirrors.outgoing_copy import (
-    OutgoingCopy,
-    Refusal,
-    SentPartition,
-    copy_groups,
-    read_table,
-    sent_topics,
-)
+from millstream.broker.mirrors.outgoing_copy import OutgoingCopy, copy_all_but_topics, sent_topics
+from millstream.broker.mirrors.outgoing_offsets import read_table
+from millstream.broker.mirrors.outgoing_rounds import Lasting, Refusal, SentPartition
+from millstream.broker.mirrors.outgoing_topics import copy_topic_settings
 from millstream.broker.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.mirrors.sync_schemas import send_schemas
 from millstream.broker.platform.core_sharing import run_on_any_core
@@ -60,8 +59,9 @@ class Outgoing:
         self._services = services
         self._problem = ""
         self._refreshed_ms: int | None = None
-        self._skipped: list[Skipped] = []
-        self._refusals: dict[TopicPartition, Refusal] = {}
+        # By what was checked. A list is replaced when the next check has ended.
+        self._skipped: dict[str, list[Skipped]] = {"topics": [], "groups": []}
+        self._lasting = Lasting()
         self._copy: OutgoingCopy | None = None
         # Those of the last connection that had some.
         self._former: dict[TopicPartition, SentPartition] = {}
@@ -83,35 +83,40 @@ class Outgoing:
         topics: dict[str, TopicStatus] = {}
         for (name, index), sent in sorted(partitions.items()):
             topic = topics.setdefault(name, TopicStatus(name, MirrorState.MIRRORING.name))
-            topic.partitions.append(self._partition_status(index, sent, self._refusals.get((name, index))))
+            topic.partitions.append(self._partition_status(index, sent, self._lasting.refusals.get((name, index))))
         return MirrorStatus(
             self._mirror.name,
             node_id=self._services.node_id,
             refreshed_ms=self._refreshed_ms,
             problem=self._problem,
-            skipped=list(self._skipped),
+            skipped=[*self._skipped["topics"], *self._skipped["groups"]],
             topics=list(topics.values()),
         )
 
     def _partition_status(self, index: int, sent: SentPartition, refusal: Refusal | None) -> PartitionStatus:
+        state = MirrorState.MIRRORING.name
+        if refusal is not None and not refusal.is_passing:
+            state = MirrorState.FAILED.name
+        elif refusal is not None or time.monotonic() - sent.advanced_s > self._settings.stalled_s:
+            state = STALLED
         return PartitionStatus(
             index,
-            (MirrorState.MIRRORING if refusal is None else MirrorState.FAILED).name,
+            state,
             node_id=self._services.node_id,
             end_offset=sent.position,
             source_end_offset=sent.end,
             lag=None if sent.end < 0 else max(0, sent.end - sent.position),
-            behind_ms=self._behind_ms(sent, refusal),
+            behind_ms=self._behind_ms(sent, is_healthy=state == MirrorState.MIRRORING.name),
             lost_records=sent.offsets.lost_records + sent.lost,
             reason="" if refusal is None else refusal.why,
         )
 
-    def _behind_ms(self, sent: SentPartition, refusal: Refusal | None) -> int | None:
+    def _behind_ms(self, sent: SentPartition, *, is_healthy: bool) -> int | None:
         """For how long the target has lacked records, or has not answered."""
         if sent.complete_s is None:
-            return None
+            return None if is_healthy else round((time.monotonic() - sent.advanced_s) * 1000)
         behind_s = time.monotonic() - sent.complete_s
-        return 0 if behind_s < PROMPT_S and not self._problem and refusal is None else round(behind_s * 1000)
+        return 0 if behind_s < PROMPT_S and not self._problem and is_healthy else round(behind_s * 1000)
 
     def _run(self) -> None:
         run_on_any_core()
@@ -141,9 +146,8 @@ class Outgoing:
             target=target,
             image=lambda: self._services.metadata.image,
             is_stopped=self._is_stopped,
-            refusals=self._refusals,
+            lasting=self._lasting,
             former=self._former,
-            skip=lambda kind, name, why: self._skipped.append(Skipped(kind, name, why)),
         )
         try:
             self._copy.run(self._refreshed)
@@ -151,9 +155,9 @@ class Outgoing:
             own.close()
             target.close()
 
-    def _refreshed(self) -> None:
+    def _refreshed(self, checked: str, skipped: list[Skipped]) -> None:
+        self._skipped[checked] = skipped
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
-        self._skipped.clear()
 
     def _failed(self, why: str) -> None:
         problem = f"copying to {','.join(self._settings.bootstrap_servers)} failed: {why}"
@@ -162,15 +166,18 @@ class Outgoing:
             self._problem = problem
 
 
-async def sync_groups_now(
+async def sync_now(
     name: str, settings: MirrorSettings, services: Services
 ) -> tuple[list[Skipped], dict[TopicPartition, int]]:
-    """Copy the offsets of groups once more, from any node. Returns what was skipped, and the ends of the topics.
+    """Copy everything but records once more, from any node. Returns what was skipped, and the ends of the topics.
 
     Raises ClientError or KafkaError."""
     skipped: list[Skipped] = []
     image = services.metadata.image
     partitions = [(topic.name, each.partition) for topic in sent_topics(settings, image) for each in topic.partitions]
+
+    def skip(kind: str, what: str, why: str) -> None:
+        skipped.append(Skipped(kind, what, why))
 
     def sync() -> dict[TopicPartition, int]:
         own, target = own_client(services, CLIENT_ID), Client(settings.bootstrap)
@@ -181,8 +188,11 @@ async def sync_groups_now(
                 if topic in image.topics_by_name and uuid_text(image.topics_by_name[topic].topic_id) == topic_id
             }
             ends = list_offsets(own, partitions, LATEST, read_committed=True)
-            send_schemas(name, settings, image, own, lambda *what: skipped.append(Skipped(*what)))
-            copy_groups(settings, table, lambda *what: skipped.append(Skipped(*what)), own, target)
+            send_schemas(name, settings, image, own, skip)
+            copy_topic_settings(
+                settings, describe_topics_configs(own, sorted({one[0] for one in partitions})), skip, target
+            )
+            copy_all_but_topics(settings, table, skip, own, target)
             return {one: found.offset for one, found in ends.items()}
         finally:
             own.close()

@@ -11,8 +11,8 @@ that is created again begins again. `epoch` is the leader epoch here up to which
 that of the last batch. They show whether this cluster has lost records that were copied. `"lost": 50` means that 50
 offsets before these records were deleted here before they were copied.
 
-A partition has up to about RUNS_MAX entries. Then half of the older ones are removed. A group that is so far behind
-gets some records again, but never misses one.
+A partition has up to about RUNS_MAX entries. Then half of the older ones are removed. For an offset between two
+entries, the records of both sides are compared (`outgoing_groups.py`).
 """
 
 from __future__ import annotations
@@ -22,9 +22,13 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.mirrors.outgoing_records import Run
 from millstream.protocol.records import Record
 
+TABLE_TOPIC = "mirror-offsets.{}.internal"
 RUNS_MAX = 2000
 # How many entries a partition gets in one transaction. More have gaps between them.
 RUNS_AT_ONCE_MAX = 100
@@ -88,6 +92,17 @@ class PartitionOffsets:
         run = self._runs[max(0, index - 1)]
         return run.target + min(max(0, offset - run.source), run.records)
 
+    @property
+    def runs(self) -> Sequence[Run]:
+        return self._runs
+
+    def around(self, offset: int) -> tuple[Run, Run] | None:
+        """The entries before and after an offset that no entry covers. Records between them can be without one."""
+        index = bisect_right(self._runs, offset, key=lambda run: run.source)
+        if 0 < index < len(self._runs) and offset > self._runs[index - 1].source + self._runs[index - 1].records:
+            return self._runs[index - 1], self._runs[index]
+        return None
+
     def add(self, runs: Sequence[Run], lost: int, *, leader_epoch: int = -1, checksum: int = -1) -> list[Entry]:
         """Returns what must be written. `lost` offsets before the first run were deleted before they were copied."""
         self.leader_epoch, self.checksum = leader_epoch, checksum
@@ -132,6 +147,14 @@ def read_entries(records: Iterable[Record]) -> dict[tuple[str, str, int], Partit
         else:
             entries[key.offset] = msgspec.json.decode(record.value, type=Value)
     return {key: PartitionOffsets(key, entries) for key, entries in found.items()}
+
+
+def read_table(target: Client, name: str) -> dict[tuple[str, str, int], PartitionOffsets]:
+    """The table of a mirror, by topic, topic id and partition. Raises ClientError if it does not exist."""
+    partition = (TABLE_TOPIC.format(name), 0)
+    first, end = (list_offsets(target, [partition], which)[partition].offset for which in (EARLIEST, LATEST))
+    progress = Progress({partition: first}, {partition: end}, read_committed=True)
+    return read_entries(record for _, records in consume(target, progress) for record in records)
 
 
 def joined(runs: Iterable[Run]) -> list[Run]:

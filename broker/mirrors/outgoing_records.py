@@ -2,6 +2,7 @@
 
 Markers and aborted records are left out. A large batch without gaps is copied as it is, still compressed: only its
 header gets the new producer. Smaller ones are joined, because a request may have one batch for each partition.
+Those above the limit of the target are split.
 """
 
 from __future__ import annotations
@@ -32,6 +33,11 @@ from millstream.protocol.records import (
 WHOLE_BYTES_MIN = 16 * 1024
 # Joined batches stay below the usual limit of message.max.bytes, also if they do not compress.
 JOINED_BYTES_MAX = 512 * 1024
+# The limit as long as that of the target is not known.
+BATCH_BYTES_MAX = 2**31 - 1
+# The most that a record, or one of its headers, needs besides its content.
+RECORD_OVERHEAD_BYTES = 32
+HEADER_OVERHEAD_BYTES = 10
 
 
 class Run(NamedTuple):
@@ -46,14 +52,23 @@ class Run(NamedTuple):
 class CopiedBatch:
     """One batch for the target. `sources` has the offset and number of records that follow each other in the source.
 
-    Either `block` has the records as they were stored, or `records` has them decoded."""
+    Either `block` has the records as they were stored, or `records` has them decoded. Until these are encoded,
+    `size_bytes` is the most that they need. `leader_epoch` and `checksum` are those of the batch that has the last
+    record here. They show later whether the log still has it."""
 
     compression: Compression
     header: BatchHeader | None = None
     block: Buffer = b""
     records: list[Record] = field(default_factory=list)
     sources: list[tuple[int, int]] = field(default_factory=list)
-    size_bytes: int = 0
+    size_bytes: int = RECORD_BATCH_HEADER_SIZE
+    leader_epoch: int = -1
+    checksum: int = -1
+
+    @property
+    def next_offset(self) -> int:
+        """The offset after its last record in the source."""
+        return sum(self.sources[-1])
 
     @property
     def count(self) -> int:
@@ -81,6 +96,7 @@ class CopiedBatch:
             base_sequence=base_sequence,
             transactional=True,
         )
+        self.size_bytes = len(data)
         return data, len(self.records)
 
     def runs(self, target: int) -> Iterator[Run]:
@@ -89,31 +105,26 @@ class CopiedBatch:
             yield Run(source, target, count)
             target += count
 
-    def add(self, records: list[Record], size_bytes: int) -> None:
-        for record in records:
-            if self.sources and sum(self.sources[-1]) == record.offset:
-                self.sources[-1] = (self.sources[-1][0], self.sources[-1][1] + 1)
-            else:
-                self.sources.append((record.offset, 1))
-        self.records += records
+    def add(self, record: Record, size_bytes: int) -> None:
+        if self.sources and self.next_offset == record.offset:
+            self.sources[-1] = (self.sources[-1][0], self.sources[-1][1] + 1)
+        else:
+            self.sources.append((record.offset, 1))
+        self.records.append(record)
         self.size_bytes += size_bytes
 
 
 @dataclass(slots=True)
 class CommittedBatches:
-    """What was read of a partition, up to `next_offset`.
-
-    `leader_epoch` is that of the last batch, and `checksum` that of the last one with committed records. -1
-    without one. They show later whether the log still has these batches."""
+    """What was read of a partition, up to `next_offset`. `leader_epoch` is that of the last batch, -1 without one."""
 
     batches: list[CopiedBatch]
     next_offset: int
     leader_epoch: int = -1
-    checksum: int = -1
 
 
-def committed_batches(data: PartitionData, start: int) -> CommittedBatches:
-    """The committed records from offset `start` on.
+def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BATCH_BYTES_MAX) -> CommittedBatches:
+    """The committed records from offset `start` on. Only a batch with one record can exceed `batch_bytes_max`.
 
     The last batch of the answer may be incomplete: it is read again."""
     aborted = AbortedRecords(data.aborted_transactions or ())
@@ -123,49 +134,62 @@ def committed_batches(data: PartitionData, start: int) -> CommittedBatches:
     for position, end in complete_batches(buffer):
         if is_legacy(buffer, position):
             found = read_message_set(buffer[position:end], decompressed_bytes_max=DECOMPRESSED_BYTES_MAX).records
-            _join(batches, found, start, Compression.NONE, end - position)
+            _join(batches, [each for each in found if each.offset >= start], None, batch_bytes_max)
             result.next_offset = max(result.next_offset, found[-1].offset + 1)
-        else:
-            header = read_batch_header(buffer, position)
-            verify_crc(buffer, position, header)
-            if not aborted.contain(buffer, position, header) and not header.is_control and header.record_count:
-                _add(batches, buffer, position, header, start)
-                result.checksum = header.crc
-            result.next_offset = max(result.next_offset, header.next_offset)
-            result.leader_epoch = header.partition_leader_epoch
+            continue
+        header = read_batch_header(buffer, position)
+        verify_crc(buffer, position, header)
+        if not aborted.contain(buffer, position, header) and not header.is_control and header.record_count:
+            _add(batches, buffer[position:end], header, start, batch_bytes_max)
+        result.next_offset = max(result.next_offset, header.next_offset)
+        result.leader_epoch = header.partition_leader_epoch
     return result
 
 
-def _add(batches: list[CopiedBatch], buffer: Buffer, position: int, header: BatchHeader, start: int) -> None:
-    is_whole = header.record_count == header.last_offset_delta + 1 and header.base_offset >= start
+def _add(batches: list[CopiedBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int) -> None:
+    is_complete = header.record_count == header.last_offset_delta + 1 and header.base_offset >= start
     # With the time of the log, or a delete horizon, the timestamps are not those that the records have.
-    if (
-        is_whole
-        and header.size_bytes >= WHOLE_BYTES_MIN
-        and not header.is_log_append_time
-        and not header.has_delete_horizon
-    ):
-        block = buffer[position + RECORD_BATCH_HEADER_SIZE : position + header.size_bytes]
-        sources = [(header.base_offset, header.record_count)]
-        batches.append(CopiedBatch(header.compression, header, block, sources=sources, size_bytes=header.size_bytes))
-        return
-    records = read_records(buffer, position, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-    _join(batches, records, start, header.compression, header.size_bytes)
+    has_timestamps = not header.is_log_append_time and not header.has_delete_horizon
+    may_stay = is_complete and has_timestamps and header.size_bytes <= bytes_max
+    if not may_stay or header.size_bytes < WHOLE_BYTES_MIN:
+        found = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
+        # A batch that compresses well would be split, although it fits.
+        if not may_stay or sum(map(_size_of, found)) <= min(bytes_max, JOINED_BYTES_MAX):
+            _join(batches, [each for each in found if each.offset >= start], header, bytes_max)
+            return
+    batches.append(_whole(header, batch[RECORD_BATCH_HEADER_SIZE:]))
 
 
-def _join(
-    batches: list[CopiedBatch], records: list[Record], start: int, compression: Compression, size_bytes: int
-) -> None:
-    wanted = [record for record in records if record.offset >= start]
-    if not wanted:
-        return
-    last = batches[-1] if batches else None
-    if (
-        last is None
-        or last.header is not None
-        or last.compression is not compression
-        or last.size_bytes + size_bytes > JOINED_BYTES_MAX
-    ):
-        last = CopiedBatch(compression)
-        batches.append(last)
-    last.add(wanted, size_bytes)
+def _size_of(record: Record) -> int:
+    """The most that it needs in a batch."""
+    size_bytes = RECORD_OVERHEAD_BYTES + len(record.key or b"") + len(record.value or b"")
+    for name, value in record.headers:
+        size_bytes += HEADER_OVERHEAD_BYTES + len(name.encode(errors="surrogateescape")) + len(value or b"")
+    return size_bytes
+
+
+def _whole(header: BatchHeader, block: Buffer) -> CopiedBatch:
+    return CopiedBatch(
+        header.compression,
+        header,
+        block,
+        sources=[(header.base_offset, header.record_count)],
+        size_bytes=header.size_bytes,
+        leader_epoch=header.partition_leader_epoch,
+        checksum=header.crc,
+    )
+
+
+def _join(batches: list[CopiedBatch], records: list[Record], header: BatchHeader | None, bytes_max: int) -> None:
+    """`header` is None for messages of a release before Kafka 0.11."""
+    compression = Compression.NONE if header is None else header.compression
+    origin = (-1, -1) if header is None else (header.partition_leader_epoch, header.crc)
+    bytes_max = min(bytes_max, JOINED_BYTES_MAX)
+    last = batches[-1] if batches and batches[-1].header is None and batches[-1].compression is compression else None
+    for record in records:
+        size_bytes = _size_of(record)
+        if last is None or last.size_bytes + size_bytes > bytes_max:
+            last = CopiedBatch(compression)
+            batches.append(last)
+        last.add(record, size_bytes)
+        last.leader_epoch, last.checksum = origin

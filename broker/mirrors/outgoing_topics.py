@@ -1,26 +1,43 @@
-"""The topics of an outgoing mirror at its target: creates them, and finds out where a copy begins."""
+"""The topics of an outgoing mirror at its target: creates them, copies their settings, and finds where a copy begins.
+
+A new topic gets the settings that are in effect here. A topic that exists there never gets a value with which it would
+delete more, because it can have records that this cluster lacks. Such a difference is named.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 
 from millstream.broker.client.client import Client, TopicPartition
-from millstream.broker.client.configs import Alterations, alter_configs, describe_topics_configs
-from millstream.broker.client.consumer import Progress, consume, fetch, last_batch
+from millstream.broker.client.comparing import Log, end_alike
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.consumer import fetch_batch
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
+from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
+from millstream.broker.mirrors.setting_rules import Configs, Difference, copy_settings, deletes_more, is_own
+from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
-from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import read_batch_header
 
 # Older brokers do not have a default for the number of replicas (KIP-464).
 DEFAULT_REPLICAS_MIN_VERSION = 4
 REPLICAS = 3
-
-# Reports one thing that was not copied: kind, name and reason.
-Skip = Callable[[str, str, str], None]
+BATCH_LIMIT = "max.message.bytes"
+# A new topic gets these also if they are defaults here. All releases have them, and the first records depend on them.
+FROM_THE_START = (
+    "cleanup.policy",
+    "delete.retention.ms",
+    BATCH_LIMIT,
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+)
+_SETTING_REFUSED = (ErrorCode.INVALID_CONFIG, ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_REQUEST)
 
 
 def partition_counts(target: Client, names: Sequence[str]) -> dict[str, int]:
@@ -29,23 +46,32 @@ def partition_counts(target: Client, names: Sequence[str]) -> dict[str, int]:
     return {topic.name or "": len(topic.partitions) for topic in response.topics if not topic.error_code}
 
 
-def prepare_topic(
-    target: Client, name: str, partitions: int, existing: int | None, configs: Mapping[str, str], skip: Skip
-) -> None:
+def first_settings(configs: Configs, settings: MirrorSettings) -> dict[str, str]:
+    """What a topic is created with. The defaults of the target are not known before."""
+    return {
+        name: config.value
+        for name, config in configs.items()
+        if config.value is not None and not settings.excludes_setting(name)
+        if config.config_source != ConfigSource.DEFAULT or name in FROM_THE_START
+    }
+
+
+def prepare_topic(target: Client, name: str, partitions: int, existing: int | None, configs: Mapping[str, str]) -> None:
     """Create a topic, or add the partitions that are missing. Returns when all have a leader.
 
-    `existing` is None if the topic does not exist. Raises ClientError or KafkaError."""
+    `existing` is None if the topic does not exist. Settings that the target refuses are left out. Raises ClientError or
+    KafkaError."""
     if existing is None:
         replicas = -1
         if target.any().version(ApiKey.CREATE_TOPICS) < DEFAULT_REPLICAS_MIN_VERSION:
             replicas = min(REPLICAS, len(target.brokers()))
+        create = partial(create_topic, target, name, partitions=partitions, replication_factor=replicas)
         try:
-            create_topic(target, name, partitions=partitions, replication_factor=replicas, configs=configs)
+            create(configs=configs)
         except KafkaError as error:
-            if error.code is not ErrorCode.INVALID_CONFIG:
+            if error.code not in _SETTING_REFUSED:
                 raise
-            create_topic(target, name, partitions=partitions, replication_factor=replicas)
-            _set_each(target, name, configs, skip)
+            create(configs=_accepted(configs, lambda some: create(configs=some, validate_only=True)))
     elif existing < partitions:
         add_partitions(target, name, partitions)
     else:
@@ -53,12 +79,59 @@ def prepare_topic(
     target.retry(lambda: _require_leaders(target, name, partitions))
 
 
-def _set_each(target: Client, name: str, configs: Mapping[str, str], skip: Skip) -> None:
-    for setting, value in configs.items():
+def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]], None]) -> dict[str, str]:
+    def is_accepted(some: Mapping[str, str]) -> bool:
         try:
-            alter_configs(target, ResourceType.TOPIC, name, Alterations(set={setting: value}), validate_only=False)
+            validate(some)
         except KafkaError as error:
-            skip("setting", f"{setting} of {name}", str(error))
+            if error.code not in _SETTING_REFUSED:
+                raise
+            return False
+        return True
+
+    # Usually one is refused, and a policy can demand some of the others.
+    for name in configs:
+        if is_accepted(others := {each: value for each, value in configs.items() if each != name}):
+            return others
+    accepted: dict[str, str] = {}
+    for name, value in configs.items():
+        if is_accepted({**accepted, name: value}):
+            accepted[name] = value
+    return accepted
+
+
+def copy_topic_settings(
+    settings: MirrorSettings, here: Mapping[str, Configs], skip: Skip, target: Client
+) -> dict[str, int]:
+    """`here` has the settings of topics that exist at the target. Returns their limits for a batch there, if known."""
+    if not here:
+        return {}
+    if ApiKey.DESCRIBE_CONFIGS not in target.any().api_versions:
+        skip("topic settings", f"of {name_first(list(here))}", "the target does not show which ones are in effect")
+        return {}
+    refused: dict[str, KafkaError] = {}
+    remarks, limits = Remarks(), {}
+    for name, there in describe_topics_configs(target, list(map(settings.copy_name, here)), refused=refused).items():
+        sides = here[settings.source_name(name)], there
+        why_kept = partial(_why_kept, *sides)
+        copied, reasons = copy_settings(target, ResourceType.TOPIC, name, sides, settings.excludes_setting, why_kept)
+        for setting, why in reasons.items():
+            remarks.add("setting", setting, name, why)
+        limit = copied.get(BATCH_LIMIT) or (there[BATCH_LIMIT].value if BATCH_LIMIT in there else None)
+        if limit is not None and limit.isdecimal():
+            limits[settings.source_name(name)] = int(limit)
+    remarks.report(skip)
+    if refused:
+        why = f"the target refuses to show which ones are in effect ({next(iter(refused.values())).code.name})"
+        skip("topic settings", f"of {name_first(list(refused))}", why)
+    return limits
+
+
+def _why_kept(here: Configs, there: Configs, difference: Difference) -> str:
+    if deletes_more(difference):
+        return "The target would delete more with it. If it should, set it there"
+    is_theirs = is_own(there, difference.setting) and not is_own(here, difference.setting)
+    return "It was set at the target" if is_theirs and difference.setting not in FROM_THE_START else ""
 
 
 def _require_leaders(target: Client, name: str, partitions: int) -> None:
@@ -85,29 +158,22 @@ def find_starts(
     found = {}
     for one in partitions:
         start, end = starts[at_target(one)].offset, ends[at_target(one)].offset
+        ours, theirs = Log(own, one), Log(target, at_target(one))
         if end == start:
             found[one] = 0
-        elif last_batch(own, one, end) == last_batch(target, at_target(one), end) is not None:
+        elif end_alike(ours, theirs, end):
             found[one] = end
-        elif not _has_committed_records(target, at_target(one), start, end):
+        elif theirs.end() < end:
+            skip("partition", str(theirs), "a transaction is open at the target. The copy begins when it has ended")
+        elif (last := theirs.last_record(start, end)) is None:
             found[one] = 0  # a failure has ended the first transaction of this mirror
+        elif last == ours.record_at(last.offset):
+            # Each side has ended the transactions that were open at the promotion, with markers of its own.
+            found[one] = last.offset + 1
         else:
             why = f"it has other records at the target, up to offset {end}. Delete the topic there first"
-            skip("partition", "{}-{}".format(*at_target(one)), why)
+            skip("partition", str(theirs), why)
     return found
-
-
-def _has_committed_records(client: Client, partition: TopicPartition, start: int, end: int) -> bool:
-    """Also true while a transaction is open."""
-    if list_offsets(client, [partition], LATEST, read_committed=True)[partition].offset < end:
-        return True
-    progress = Progress({partition: start}, {partition: end}, read_committed=True)
-    return any(records for _, records in consume(client, progress))
-
-
-def is_compacted(client: Client, name: str) -> bool:
-    config = describe_topics_configs(client, [name], keys=["cleanup.policy"]).get(name, {}).get("cleanup.policy")
-    return config is not None and "compact" in (config.value or "")
 
 
 def has_batch(client: Client, partition: TopicPartition, end: int, checksum: int) -> bool:
@@ -115,7 +181,7 @@ def has_batch(client: Client, partition: TopicPartition, end: int, checksum: int
     expired, was compacted, or the next fetch shows why. Raises ClientError or KafkaError."""
 
     def read() -> PartitionData:
-        [(_, data)] = fetch(client.leader(*partition), {partition: end - 1}, partition_bytes=1)
+        data = fetch_batch(client, partition, end - 1)
         if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
             check(data.error_code, None, about="{}-{}".format(*partition))
         return data

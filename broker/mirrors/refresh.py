@@ -19,12 +19,14 @@ from millstream.broker.metadata import MetadataImage, MirrorState, MirrorTopic
 from millstream.broker.mirrors.copy_states import CREATED_AGAIN, DELETED, Report
 from millstream.broker.mirrors.link import Link, require_same_cluster
 from millstream.broker.mirrors.origins import FROM_HERE, find_own
+from millstream.broker.mirrors.remarks import name_first
 from millstream.broker.mirrors.resuming import resume_failed
-from millstream.broker.mirrors.run import MirrorRun, is_another, name_first
+from millstream.broker.mirrors.run import MirrorRun, is_another
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.broker.mirrors.source import ABSENT, SourceMetadata, connection_problem
+from millstream.broker.mirrors.sync import sync_cluster_settings
 from millstream.broker.mirrors.sync_acls import sync_acls
-from millstream.broker.mirrors.sync_groups import sync_group_offsets, sync_share_groups
+from millstream.broker.mirrors.sync_groups import sync_group_offsets, sync_group_settings, sync_share_groups
 from millstream.broker.mirrors.sync_schemas import FAILURES, sync_schemas
 from millstream.broker.mirrors.sync_topics import sync_partitions, sync_topic_settings
 from millstream.broker.services import Services
@@ -34,7 +36,16 @@ from millstream.protocol.messages.metadata import MetadataResponseTopic
 logger = logging.getLogger(__name__)
 
 # In this order.
-SYNCS = (sync_schemas, sync_partitions, sync_topic_settings, sync_group_offsets, sync_share_groups, sync_acls)
+SYNCS = (
+    sync_schemas,
+    sync_partitions,
+    sync_topic_settings,
+    sync_group_settings,
+    sync_group_offsets,
+    sync_share_groups,
+    sync_acls,
+    sync_cluster_settings,
+)
 # What is reported as skipped if one of them fails: its kind, and this name.
 GROUP_OFFSETS = "group offsets"
 ALL = "all"

@@ -16,13 +16,14 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from millstream.broker.client.client import Client, TopicPartition
-from millstream.broker.client.consumer import last_batch
+from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
 from millstream.broker.metadata import NO_LEADER, MirrorState
 from millstream.broker.mirrors.compacted_history import Side, have_same_history
 from millstream.broker.mirrors.copy_states import DELETED, Report
-from millstream.broker.mirrors.run import MirrorRun, is_another, name_first
+from millstream.broker.mirrors.remarks import name_first
+from millstream.broker.mirrors.run import MirrorRun, is_another
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.broker.mirrors.sync import on_both
 
@@ -106,7 +107,7 @@ class _Comparison:
         equal = []
         for one, found in list_offsets(own, partitions, LATEST).items():
             end, there = found.offset, (self._settings.source_name(one[0]), one[1])
-            if not end or last_batch(own, one, end) == last_batch(source, there, end) is not None:
+            if not end or end_alike(Log(own, one), Log(source, there), end):
                 equal.append(one)
             elif one[0] in self._absent_before and list_offsets(source, [there], EARLIEST)[there].offset >= end:
                 equal.append(one)  # the source has deleted everything that was copied

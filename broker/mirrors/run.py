@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.client.mirrors import Skipped
@@ -23,6 +23,8 @@ class MirrorRun:
     source: Source
     source_topics: Mapping[str, MetadataResponseTopic]
     skipped: list[Skipped] = field(default_factory=list)
+    # The states of the copies that follow the source. A command also brings paused ones up to date.
+    states: tuple[MirrorState, ...] = (MirrorState.MIRRORING,)
 
     @property
     def image(self) -> MetadataImage:
@@ -34,9 +36,7 @@ class MirrorRun:
         return [
             topic
             for topic in image.mirror_topics.values()
-            if topic.mirror == self.mirror.name
-            and topic.state == MirrorState.MIRRORING
-            and topic.topic_id in image.topics_by_id
+            if topic.mirror == self.mirror.name and topic.state in self.states and topic.topic_id in image.topics_by_id
         ]
 
     def name_of(self, topic: MirrorTopic) -> str:
@@ -50,8 +50,3 @@ class MirrorRun:
 def is_another(copy: MirrorTopic, found: MetadataResponseTopic) -> bool:
     """Whether the source has another topic with this name than the one that was copied."""
     return any(copy.source_topic_id) and any(found.topic_id) and found.topic_id != copy.source_topic_id
-
-
-def name_first(names: Sequence[str], kind: str = "topics") -> str:
-    """One line is enough for thousands of topics."""
-    return names[0] if len(names) == 1 else f"{names[0]} and {len(names) - 1} more {kind}"

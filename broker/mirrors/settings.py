@@ -133,6 +133,20 @@ class MirrorSettings:
         excluded = [self.topics_exclude, re.escape(SCHEMAS)] if self.schema_registry_url else [self.topics_exclude]
         return matcher(self.topics_include, ",".join(excluded))
 
+    @cached_property
+    def copies_group(self) -> Callable[[str], bool]:
+        return matcher(self.groups_include, self.groups_exclude)
+
+    @cached_property
+    def excludes_setting(self) -> Callable[[str], bool]:
+        """Whether a setting of topics is not copied."""
+        return matcher(",".join(self.topic_properties_exclude), "")
+
+    @property
+    def stalled_s(self) -> float:
+        """A partition is stalled when it has neither advanced nor had all records for so long."""
+        return (self.request_timeout_ms + self.fetch_wait_max_ms) / 1000
+
     def copy_name(self, topic: str) -> str:
         """The name that the copy of this topic has."""
         return self.mirror_topic_prefix + topic

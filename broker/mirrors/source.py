@@ -16,13 +16,14 @@ from millstream.broker.mirrors.absences import Absences
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.security import Acl
-from millstream.protocol import ErrorCode, KafkaError, ProtocolError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
 
 T = TypeVar("T")
 
 # Topics that the source does not have, or does not show.
 ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
+RELIABLE_EPOCHS_MIN_VERSION = 9
 STOPPING = "the mirror is stopping, or its settings were changed"
 
 
@@ -41,6 +42,8 @@ class SourceMetadata:
     brokers: Mapping[int, Address]
     topics: Mapping[str, MetadataResponseTopic]
     hidden: Mapping[str, ErrorCode]
+    # KAFKA-9212: before Kafka 2.4, the leader epochs can be too old while partitions are reassigned.
+    has_reliable_epochs: bool = True
 
     def leader(self, topic: str, partition: int) -> SourceLeader | None:
         """None if the partition has no leader, or does not exist."""
@@ -72,6 +75,8 @@ class Source:
         """Another node has refreshed the mirror since. What was removed there can have been created here again."""
         # The settings that were set on the topics there, by copy, and those of them that are not set any more.
         self.topic_settings: dict[str, Mapping[str, str]] = {}
+        # The values of the source's brokers that the mirror has set on the copies.
+        self.inherited_settings: dict[str, Mapping[str, str]] = {}
         self.absent_settings = Absences[tuple[str, str]]()
         # The access control entries that were copied, and those of them that the source lacks.
         self.acls: frozenset[Acl] = frozenset()
@@ -177,6 +182,7 @@ def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | 
         {broker.node_id: (broker.host, broker.port) for broker in response.brokers},
         {copy: topic for copy, topic in named if not topic.error_code},
         {copy: ErrorCode(topic.error_code) for copy, topic in named if topic.error_code},
+        client.any().version(ApiKey.METADATA) >= RELIABLE_EPOCHS_MIN_VERSION,
     )
 
 

@@ -1,7 +1,8 @@
 """Fetches partitions from one broker of the source, on a thread of its own.
 
-The thread has one connection and ends at the first error. `Link` then finds out who leads the partitions, and starts
-another one. Receiving and unpacking happens here, so that the event loop only appends.
+The thread has one connection. An error of a partition stops only that one. If the connection fails, `Link` finds out
+who leads the partitions, and starts another thread. Receiving and unpacking happens here, so that the event loop only
+appends.
 
 Each partition is fetched with the leader epoch that the source had when it was assigned. If the source elects another
 leader, the fetch is refused. So every leader epoch begins with the question where its history differs from the copy
@@ -13,13 +14,15 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.consumer import DECOMPRESSED_BYTES_MAX, complete_batches
+from millstream.broker.client.consumer import add_in_order
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.offsets import CONSUMER_REPLICA, EARLIEST, LATEST
+from millstream.broker.mirrors.batches import pieces_of
+from millstream.broker.mirrors.portions import Portion
 from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
@@ -35,24 +38,22 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-from millstream.protocol.records import (
-    Buffer,
-    build_batch,
-    is_legacy,
-    read_batch_header,
-    read_message_set,
-    verify_crc,
-)
+from millstream.protocol.records import Buffer, is_legacy, read_batch_header
 
 logger = logging.getLogger(__name__)
 
-# What the event loop appends at once. It then serves other clients.
-PIECE_BYTES_MAX = 256 * 1024
-PIECE_BATCHES_MAX = 200
 # Records that were received and are not on the disk yet. The thread then waits.
 UNSTORED_BYTES_MAX = 32 * 1024 * 1024
 # With a limited rate, one answer has as much as the mirror may copy in this time.
 ANSWER_S_MAX = 0.05
+# The size of the first answer. Later ones follow from the speed of the source.
+FIRST_ANSWER_BYTES = 1024 * 1024
+# After an answer that a quota has left empty. The source delays the next one, too.
+THROTTLED_PAUSE_S = 0.1
+# A batch can be larger than a quota ever allows. Its partition then waits, and the others go on.
+THROTTLED_ANSWERS_MAX = 10
+# After this time, the partitions that were compared already get an answer.
+COMPARING_S_MAX = 5.0
 FETCH_BY_ID_MIN_VERSION = 13
 # Current leader epochs in requests.
 FENCING_MIN_VERSION = 2
@@ -79,6 +80,9 @@ class Position:
     start_time_ms: int | None = None
     start_records: int | None = None
     is_compared: bool = False
+    # The end of the copy, and whether a batch may begin before it without a comparison of its records.
+    copied_end: int = 0
+    may_overlap: bool = False
 
     @property
     def key(self) -> PartitionKey:
@@ -123,9 +127,12 @@ class Compared:
 
 @dataclass(slots=True)
 class Differs:
-    """The source has another batch before `offset`: it is another topic. It is not fetched any more."""
+    """The source has another batch before `offset`, with which `records` begin. It is not fetched any more.
+
+    The batch can still have the records of the copy."""
 
     position: Position
+    records: Buffer
 
 
 @dataclass(slots=True)
@@ -178,6 +185,7 @@ class SourceReader:
         self._connect = connect
         self._limits = limits
         self._pace = pace
+        self._portion = Portion(FIRST_ANSWER_BYTES, limits.response_bytes)
         self._deliver = deliver
         self._changed = threading.Condition()
         self._positions: dict[PartitionKey, Position] = {}
@@ -224,11 +232,12 @@ class SourceReader:
             with self._changed:
                 self._connection = connection
             while positions := self._next_positions():
-                unknown = [each for each in positions if not each.is_compared]
-                if unknown:
+                if unknown := [each for each in positions if not each.is_compared]:
                     self._compare(connection, unknown)
-                else:
-                    self._fetch(connection, positions)
+                    if all(each.is_compared or not self._is_read(each) for each in unknown):
+                        continue  # the positions can have changed meanwhile
+                if ready := [each for each in positions if each.is_compared and (not unknown or self._is_read(each))]:
+                    self._fetch(connection, ready)
         except (ClientError, KafkaError, ProtocolError, OSError, ValueError) as error:
             problem = str(error) or type(error).__name__
         except Exception:
@@ -269,21 +278,38 @@ class SourceReader:
                     elif found.leader_epoch != position.copied_epoch or found.end_offset < position.offset:
                         self.forget(position)
                         self._deliver(self, Compared(position, found.leader_epoch, found.end_offset))
-        for position in positions:
-            if position.start_time_ms is not None:
-                first = self._offset(connection, position, position.start_time_ms)
-                position.offset = self._offset(connection, position, LATEST) if first < 0 else first
-            if position.start_records is not None:
-                newest = self._offset(connection, position, LATEST) - position.start_records
-                position.offset = max(position.offset, newest)
-            if position.last_checksum is not None:
-                self._compare_last_batch(connection, position)
-            position.is_compared = True
+        until_s = time.monotonic() + COMPARING_S_MAX
+        for position in filter(self._is_read, positions):
+            try:
+                self._find_start(connection, position)
+                if position.last_checksum is not None:
+                    self._compare_last_batch(connection, position)
+                position.is_compared = True
+            except KafkaError as error:
+                self._refuse(Refused(position, error.code))
+            if time.monotonic() > until_s:
+                return
+
+    def _is_read(self, position: Position) -> bool:
+        with self._changed:
+            return self._positions.get(position.key) is position
+
+    def _find_start(self, connection: Connection, position: Position) -> None:
+        if position.start_time_ms is not None:
+            first = self._offset(connection, position, position.start_time_ms)
+            position.offset = self._offset(connection, position, LATEST) if first < 0 else first
+        if position.start_records is not None:
+            newest = self._offset(connection, position, LATEST) - position.start_records
+            position.offset = max(position.offset, newest)
 
     def _compare_last_batch(self, connection: Connection, position: Position) -> None:
-        """Go on only if the source's last batch before `offset` is that of the copy, or expired."""
-        response = self._request(connection, [position], offset=position.offset - 1, bytes_max=1, wait_ms=0)
-        [found] = [data for topic in response.responses for data in topic.partitions]
+        """Go on only if the source's last batch before `offset` is that of the copy, or expired. Raises KafkaError."""
+        for _ in range(THROTTLED_ANSWERS_MAX):
+            if answers := self._request(connection, [position], offset=position.offset - 1, bytes_max=1, wait_ms=0):
+                break
+        else:
+            raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
+        [(_, found)] = answers
         if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
             return  # the next fetch shows why
         if found.error_code:
@@ -291,9 +317,12 @@ class SourceReader:
         elif not found.records and position.copied_epoch >= 0:
             # The source has it, but its new leader has not committed it yet.
             self._refuse(Refused(position, ErrorCode.OFFSET_NOT_AVAILABLE))
-        elif not found.records or not _may_be_batch(found.records, position):
-            self.forget(position)
-            self._deliver(self, Differs(position))
+        elif not found.records or not _is_last_batch(found.records, position):
+            self._differs(position, found)
+
+    def _differs(self, position: Position, found: PartitionData) -> None:
+        self.forget(position)
+        self._deliver(self, Differs(position, found.records or b""))
 
     def _refuse(self, refused: Refused) -> None:
         self.forget(refused.position)
@@ -307,10 +336,10 @@ class SourceReader:
         offset: int | None = None,
         bytes_max: int,
         wait_ms: int,
-    ) -> FetchResponse:
-        """`offset` replaces that of the positions. The response names topics, whatever the version."""
+    ) -> list[tuple[Position, PartitionData]]:
+        """`offset` replaces that of the positions. Empty if the mirror exceeds a quota of the source."""
         by_id = connection.version(ApiKey.FETCH) >= FETCH_BY_ID_MIN_VERSION and all(any(p.topic_id) for p in positions)
-        topics: dict[str, FetchTopic] = {}
+        topics: list[FetchTopic] = []
         for each in positions:
             wanted = FetchPartition(
                 partition=each.partition,
@@ -318,38 +347,46 @@ class SourceReader:
                 fetch_offset=each.offset if offset is None else offset,
                 partition_max_bytes=min(self._limits.partition_bytes, bytes_max),
             )
-            topic = topics.setdefault(each.topic, FetchTopic(topic=each.topic, topic_id=each.topic_id))
-            topic.partitions.append(wanted)
+            add_in_order(topics, wanted, each.topic, each.topic_id)
         request = FetchRequest(
             replica_id=CONSUMER_REPLICA,
             max_wait_ms=wait_ms,
             min_bytes=self._limits.min_bytes,
             max_bytes=bytes_max,
-            topics=list(topics.values()),
+            topics=topics,
         )
         max_version = None if by_id else FETCH_BY_ID_MIN_VERSION - 1
         response = connection.send(request, FetchResponse, max_version=max_version, extra_wait_s=wait_ms / 1000)
         if response.error_code:
             raise KafkaError(ErrorCode(response.error_code), "the source refuses the fetch")
-        names = {topic.topic_id: name for name, topic in topics.items()} if by_id else {}
-        for found in response.responses:
-            found.topic = names.get(found.topic_id, found.topic)
-        return response
+        if not response.responses:
+            self._portion.was_throttled()
+            with self._changed:
+                self._changed.wait_for(lambda: self._is_stopped, THROTTLED_PAUSE_S)
+        asked = {(each.topic_id if by_id else each.topic, each.partition): each for each in positions}
+        return [
+            (asked[topic.topic_id if by_id else topic.topic, data.partition_index], data)
+            for topic in response.responses
+            for data in topic.partitions
+        ]
 
     def _fetch(self, connection: Connection, positions: Sequence[Position]) -> None:
         # With a limited rate, many small answers, because large ones would arrive in bursts.
-        bytes_max = min(self._limits.response_bytes, max(1, int(self._pace.bytes_per_s * ANSWER_S_MAX)))
-        response = self._request(connection, positions, bytes_max=bytes_max, wait_ms=self._limits.wait_ms)
-        asked = {each.key: each for each in positions}
+        bytes_max = min(self._portion.size_bytes, max(1, int(self._pace.bytes_per_s * ANSWER_S_MAX)))
+        began_s = time.monotonic()
+        answers = self._request(connection, positions, bytes_max=bytes_max, wait_ms=self._limits.wait_ms)
         answered_s = time.monotonic()
-        received = 0
-        for found in response.responses:
-            for data in found.partitions:
-                position = asked[found.topic, data.partition_index]
+        received = sum(len(data.records or b"") for _, data in answers)
+        for position, data in answers:
+            try:
                 if data.error_code:
                     self._refuse(self._refusal(connection, position, ErrorCode(data.error_code)))
                 else:
-                    received += self._received(position, data, answered_s)
+                    self._received(position, data, answered_s)
+            except KafkaError as error:
+                self._refuse(Refused(position, error.code))
+        if received:
+            self._portion.took(received, answered_s - began_s - self._limits.wait_ms / 1000)
         self._pace.received(received)
 
     def _refusal(self, connection: Connection, position: Position, code: ErrorCode) -> Refused:
@@ -368,16 +405,19 @@ class SourceReader:
         check(found.error_code, None, about=f"{position.topic}-{position.partition}")
         return found.offset
 
-    def _received(self, position: Position, data: PartitionData, answered_s: float) -> int:
-        records = memoryview(data.records or b"")
+    def _received(self, position: Position, data: PartitionData, answered_s: float) -> None:
         offset = position.offset
-        pieces, next_offset = _pieces(records, offset)
+        pieces, next_offset, overlaps = pieces_of(memoryview(data.records or b""), offset, position.copied_end)
+        if overlaps and not position.may_overlap:
+            self._differs(position, data)
+            return
         size_bytes = sum(len(piece) for _, piece in pieces)
         with self._changed:
             if self._positions.get(position.key) is not position:
-                return len(records)
-            if pieces:
-                position.offset = next_offset
+                return
+            if next_offset > offset:
+                position.offset = position.copied_end = next_offset
+                position.may_overlap = True
                 # The source fills its answer in this order, so the others come first next time.
                 del self._positions[position.key]
                 self._positions[position.key] = position
@@ -385,60 +425,11 @@ class SourceReader:
         self._deliver(
             self, Fetched(position, offset, pieces, size_bytes, data.high_watermark, data.log_start_offset, answered_s)
         )
-        return len(records)
 
 
-def _may_be_batch(records: Buffer, position: Position) -> bool:
-    """Messages of a release before 0.11 were converted, so their checksum is another one. And a topic that was
-    compacted once can lack the batch."""
+def _is_last_batch(records: Buffer, position: Position) -> bool:
+    """Whether the checksum shows that it is. A topic that was compacted once can lack the batch."""
     if is_legacy(records, 0):
-        return True
+        return False
     header = read_batch_header(records)
     return header.base_offset >= position.offset or header.crc == position.last_checksum
-
-
-def _pieces(records: memoryview, offset: int) -> tuple[list[tuple[int, memoryview]], int]:
-    """The batches that end after `offset`, in pieces, and the offset after them.
-
-    The last batch of an answer can be incomplete: it is fetched again."""
-    pieces: list[tuple[int, memoryview]] = []
-    start, last_end, first_offset, count = 0, 0, -1, 0
-    for position, end, base_offset, next_offset in _batches(records):
-        if next_offset <= offset:
-            start = end
-            continue
-        if is_legacy(records, position):
-            pieces.append((base_offset, _converted(records[position:end])))
-            start, first_offset, count, offset = end, -1, 0, next_offset
-            continue
-        if first_offset < 0:
-            first_offset = base_offset
-        count += 1
-        offset = next_offset
-        if end - start >= PIECE_BYTES_MAX or count >= PIECE_BATCHES_MAX:
-            pieces.append((first_offset, records[start:end]))
-            start, first_offset, count = end, -1, 0
-        last_end = end
-    if first_offset >= 0:
-        pieces.append((first_offset, records[start:last_end]))
-    return pieces, offset
-
-
-def _batches(records: memoryview) -> Iterator[tuple[int, int, int, int]]:
-    """Yields start, end, base offset and next offset of each complete batch. Raises KafkaError CORRUPT_MESSAGE."""
-    for position, end in complete_batches(records):
-        if is_legacy(records, position):
-            messages = read_message_set(records[position:end], decompressed_bytes_max=DECOMPRESSED_BYTES_MAX).records
-            yield position, end, messages[0].offset, messages[-1].offset + 1
-        else:
-            header = read_batch_header(records, position)
-            verify_crc(records, position, header)
-            yield position, end, header.base_offset, header.next_offset
-
-
-def _converted(message: memoryview) -> memoryview:
-    """A message of a release before 0.11 as a batch of today. The only case in which the bytes change."""
-    messages = read_message_set(message, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-    return memoryview(
-        build_batch(messages.records, base_offset=messages.records[0].offset, compression=messages.compression)
-    )

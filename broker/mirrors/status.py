@@ -11,6 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from millstream.broker.client.mirrors import (
+    STALLED,
     Command,
     DescribeMirrors,
     Event,
@@ -20,7 +21,7 @@ from millstream.broker.client.mirrors import (
     Totals,
 )
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.metadata import MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
+from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
 from millstream.broker.mirrors.copied_partition import CopiedPartition
 from millstream.broker.mirrors.mirrors import Mirrors
 from millstream.broker.mirrors.settings import shown
@@ -86,6 +87,8 @@ class _Row(NamedTuple):
     topic: str
     copy: MirrorTopic
     partitions: range
+    # The partitions without a leader, which nobody copies.
+    offline: frozenset[int]
 
 
 def _known(
@@ -114,10 +117,12 @@ def _known(
         if any(each.state == MirrorState.FAILED for each in copy.partitions.values()):
             state = MirrorState.FAILED
         is_later = has_pages and state != MirrorState.FAILED
-        rows[copy.mirror].append(_Row(is_later, topic.name, copy, range(count)))
+        offline = frozenset(each.partition for each in topic.partitions if each.leader == NO_LEADER)
+        rows[copy.mirror].append(_Row(is_later, topic.name, copy, range(count), offline))
         if (totals := statuses[copy.mirror].totals) is not None:
             totals.topics += 1
             totals.partitions += count
+            totals.stalled_partitions += sum(copy.state_of(index) is MirrorState.MIRRORING for index in offline)
             name = _NAMES[state]
             totals.states[name] = totals.states.get(name, 0) + 1
             for each in copy.partitions.values():
@@ -160,12 +165,14 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
         topics: dict[str, TopicStatus] = {}
         for copy in list(link.copies.values()):
             yield
+            is_stalled = copy.is_wanted and time.monotonic() - copy.progress.advanced_s > link.settings.stalled_s
             if status.totals is not None:
-                status.totals.add(*_delay(copy, time.monotonic()))
+                status.totals.add(*_delay(copy, time.monotonic(), is_stalled=is_stalled))
+                status.totals.stalled_partitions += is_stalled
             name_of_topic = copy.partition.topic
             if listed is None or name_of_topic in listed:
                 topic = topics.setdefault(name_of_topic, TopicStatus(name_of_topic, ""))
-                topic.partitions.append(_live(copy, mirrors.services.node_id))
+                topic.partitions.append(_live(copy, mirrors.services.node_id, is_stalled=is_stalled))
         status.topics = list(topics.values())
         found.append(status)
     found += [sender.status() for other, sender in mirrors.senders.items() if name in ("", other)]
@@ -173,22 +180,22 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
     return found
 
 
-def _delay(copy: CopiedPartition, now_s: float) -> tuple[int | None, int | None]:
+def _delay(copy: CopiedPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
     """`lag` and `behind_ms`."""
     progress = copy.progress
     lag = max(0, progress.source_end - copy.durable_end_offset) if progress.source_end >= 0 else None
     if progress.complete_s is None:
-        return lag, None
+        return lag, round((now_s - progress.advanced_s) * 1000) if is_stalled else None
     behind_s = now_s - progress.complete_s
     return lag, 0 if behind_s < PROMPT_S and not copy.problem else round(behind_s * 1000)
 
 
-def _live(copy: CopiedPartition, node_id: int) -> PartitionStatus:
+def _live(copy: CopiedPartition, node_id: int, *, is_stalled: bool) -> PartitionStatus:
     now_s = time.monotonic()
-    lag, behind_ms = _delay(copy, now_s)
+    lag, behind_ms = _delay(copy, now_s, is_stalled=is_stalled)
     return PartitionStatus(
         copy.partition.index,
-        "",
+        STALLED if is_stalled else "",
         node_id=node_id,
         end_offset=copy.durable_end_offset,
         source_end_offset=copy.progress.source_end,
@@ -221,6 +228,7 @@ def _merged(
             continue
         if known.totals is not None and status.totals is not None:
             known.totals.add(status.totals.lag, status.totals.behind_ms)
+            known.totals.stalled_partitions += status.totals.stalled_partitions
         for topic in status.topics:
             yield
             for each in topic.partitions:
@@ -229,7 +237,8 @@ def _merged(
         for row in rows:
             yield
             partitions = [
-                _of_partition(row.copy, index, live.get((name, row.topic, index))) for index in row.partitions
+                _of_partition(row.copy, index, live.get((name, row.topic, index)) or _unreported(row, index))
+                for index in row.partitions
             ]
             state = MirrorState(row.copy.state).name
             statuses[name].topics.append(TopicStatus(row.topic, state, row.copy.reason, partitions))
@@ -247,12 +256,19 @@ def _add_outgoing(status: MirrorStatus, topics: list[TopicStatus]) -> None:
         for each in topic.partitions:
             status.totals.add(each.lag, each.behind_ms)
             status.totals.lost_records += each.lost_records
+            status.totals.stalled_partitions += each.state == STALLED
 
 
-def _of_partition(copy: MirrorTopic, index: int, live: PartitionStatus | None) -> PartitionStatus:
-    status = live or PartitionStatus(index, "")
+def _unreported(row: _Row, index: int) -> PartitionStatus:
+    if index in row.offline:
+        return PartitionStatus(index, STALLED, reason="the partition has no leader in this cluster")
+    return PartitionStatus(index, "")
+
+
+def _of_partition(copy: MirrorTopic, index: int, status: PartitionStatus) -> PartitionStatus:
     known = copy.partition(index)
-    status.state = copy.state_of(index).name
+    if status.state != STALLED or copy.state_of(index) is not MirrorState.MIRRORING:
+        status.state = copy.state_of(index).name
     status.lost_records = known.lost_records
     status.reason = known.reason or status.reason
     status.events = [_event(event) for event in known.events]

@@ -7,9 +7,11 @@ requests as the command line.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import TypeVar
 
 from millstream.broker.client.client import Client
+from millstream.broker.mirrors.cluster_differences import name_cluster_differences
 from millstream.broker.mirrors.run import MirrorRun
 from millstream.broker.mirrors.settings import CLIENT_ID
 from millstream.broker.services.own_client import own_client
@@ -28,3 +30,9 @@ async def on_both(run: MirrorRun, work: Callable[[Client, Client], T]) -> T:
             own.close()
 
     return await run.source.ask(call)
+
+
+async def sync_cluster_settings(run: MirrorRun) -> None:
+    """They are only named."""
+    if run.topics():
+        await on_both(run, partial(name_cluster_differences, run.skip))

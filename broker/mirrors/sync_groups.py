@@ -1,33 +1,15 @@
-"""Copies the committed offsets of groups. They are valid here, because the copies have the offsets of the source.
-
-A group that has members here keeps its own offsets, and so does one that has read further here than at the source. But
-an offset after records that were cut off is set back: otherwise the group would skip those that replaced them.
-"""
+"""Copies the groups of the source. Their offsets are valid here, because the copies have the offsets of the source."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 
-from millstream.broker.client.client import Client, TopicPartition
-from millstream.broker.client.group_members import SHARE_PROTOCOL
-from millstream.broker.client.groups import list_groups
-from millstream.broker.client.offsets import LATEST, CommittedOffset, commit_each, committed_in_full, list_offsets
-from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.client.client import TopicPartition
 from millstream.broker.metadata import MirrorEventKind
+from millstream.broker.mirrors.group_offsets import GroupCopier
+from millstream.broker.mirrors.group_settings import copy_group_settings
 from millstream.broker.mirrors.run import MirrorRun
-from millstream.broker.mirrors.settings import MirrorSettings, matcher
 from millstream.broker.mirrors.sync import on_both
-from millstream.protocol import ErrorCode, KafkaError
-
-HAS_MEMBERS = (
-    ErrorCode.UNKNOWN_MEMBER_ID,
-    ErrorCode.ILLEGAL_GENERATION,
-    ErrorCode.STALE_MEMBER_EPOCH,
-    ErrorCode.NON_EMPTY_GROUP,
-)
-KEEPS_OWN = "it has members at the copy, so it keeps its offsets"
 
 
 async def sync_group_offsets(run: MirrorRun) -> None:
@@ -35,8 +17,13 @@ async def sync_group_offsets(run: MirrorRun) -> None:
         await on_both(run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_groups)
 
 
+async def sync_group_settings(run: MirrorRun) -> None:
+    if topics := _source_names(run):
+        await on_both(run, partial(copy_group_settings, run.settings, topics, run.skip))
+
+
 async def sync_share_groups(run: MirrorRun) -> None:
-    """Copy where share groups begin. Records that they have finished beyond that are delivered again."""
+    """Copy where share groups begin. Records that they have finished beyond that are named."""
     if topics := _source_names(run):
         await on_both(
             run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_share_groups
@@ -53,117 +40,3 @@ def _was_cut(run: MirrorRun, partition: TopicPartition, offset: int) -> bool:
     copy = None if topic is None else run.image.mirror_topics.get(topic.topic_id)
     events = () if copy is None else copy.partition(partition[1]).events
     return any(event.kind == MirrorEventKind.CUT and event.offset < offset <= event.end_offset for event in events)
-
-
-def _never(partition: TopicPartition, offset: int) -> bool:
-    return False
-
-
-def _same(partition: TopicPartition, offset: int) -> int | None:
-    return offset
-
-
-@dataclass(slots=True)
-class GroupCopier:
-    """Copies the offsets of groups from one cluster to another, for these topics. Their copies can have a prefix.
-
-    `translate` gives the offset of a record at the target, or None if the partition is not copied yet. `was_cut` gets
-    the partition at the target."""
-
-    settings: MirrorSettings
-    skip: Callable[[str, str, str], None]
-    topics: set[str]
-    translate: Callable[[TopicPartition, int], int | None] = _same
-    was_cut: Callable[[TopicPartition, int], bool] = _never
-    # The ends of the partitions at the target. None: it has no leader, and nobody waits for one.
-    _ends: dict[TopicPartition, int | None] = field(default_factory=dict)
-
-    def copy_groups(self, source: Client, target: Client) -> None:
-        self._copy_each(self._copy_group, source, target, is_share=False)
-
-    def copy_share_groups(self, source: Client, target: Client) -> None:
-        self._copy_each(self._copy_share_group, source, target, is_share=True)
-
-    def _copy_each(
-        self, copy: Callable[[str, Client, Client], None], source: Client, target: Client, *, is_share: bool
-    ) -> None:
-        is_wanted = matcher(self.settings.groups_include, self.settings.groups_exclude)
-        for group in list_groups(source):
-            # Older clusters do not report the type, and have no share groups.
-            if is_wanted(group.group_id) and (group.group_type.lower() == SHARE_PROTOCOL) == is_share:
-                try:
-                    copy(group.group_id, source, target)
-                except KafkaError as error:
-                    self.skip("group", group.group_id, KEEPS_OWN if error.code in HAS_MEMBERS else str(error))
-
-    def _copy_group(self, group: str, source: Client, target: Client) -> None:
-        found = committed_in_full(source, group).items()
-        offsets = {self._copy_of(one): committed for one, committed in found if one[0] in self.topics}
-        if not offsets:
-            return
-        known = {one: each.offset for one, each in committed_in_full(target, group).items()}
-        wanted = {one: committed.offset for one, committed in offsets.items()}
-        changes = {}
-        for one, offset in self._forward(group, wanted, known, target).items():
-            committed = offsets[one]
-            # The epoch belongs to the record before the offset.
-            epoch = committed.leader_epoch if offset == committed.offset and self.translate is _same else -1
-            changes[one] = CommittedOffset(offset, epoch, committed.metadata)
-        if changes:
-            commit_each(target, group, changes)
-
-    def _copy_share_group(self, group: str, source: Client, target: Client) -> None:
-        found = share_offsets(source, group).items()
-        offsets = {
-            self._copy_of(one): each.start for one, each in found if one[0] in self.topics and each.start is not None
-        }
-        if not offsets:
-            return
-        try:
-            known = {one: each.start for one, each in share_offsets(target, group).items() if each.start is not None}
-        except KafkaError as error:
-            if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
-                raise
-            known = {}
-        if changes := self._forward(group, offsets, known, target):
-            set_start_offsets(target, group, changes)
-
-    def _copy_of(self, partition: TopicPartition) -> TopicPartition:
-        return self.settings.copy_name(partition[0]), partition[1]
-
-    def _forward(
-        self, group: str, offsets: Mapping[TopicPartition, int], known: Mapping[TopicPartition, int], target: Client
-    ) -> dict[TopicPartition, int]:
-        """The offsets that move the group forward, but not beyond the end of what is copied. For partitions of the
-        target."""
-        if new := [one for one in offsets if one not in self._ends]:
-            ends = list_offsets(target, _with_leader(target, new), LATEST)
-            self._ends.update((one, ends[one].offset if one in ends else None) for one in new)
-        changes = {}
-        for one, offset in offsets.items():
-            translated = self.translate((self.settings.source_name(one[0]), one[1]), offset)
-            if translated is None:
-                continue
-            end, here = self._ends[one], known.get(one, -1)
-            if here > translated and self.was_cut(one, here):
-                here = -1
-            name = "{} in {}-{}".format(group, *one)
-            if end is None:
-                self.skip("offset", name, "the partition has no leader at the copy. It is copied later")
-                continue
-            if here > translated:
-                self.skip("offset", name, f"it has read up to {here} at the copy, and up to {translated} at the source")
-            elif translated > end:
-                self.skip(
-                    "offset", name, f"it is {translated}, and records are only copied up to {end}. It is copied later"
-                )
-            if min(translated, end) > here:
-                changes[one] = min(translated, end)
-        return changes
-
-
-def _with_leader(client: Client, partitions: Sequence[TopicPartition]) -> list[TopicPartition]:
-    """Those that have one now. A request about another partition would wait for it as long as the client's timeout."""
-    topics = client.metadata(sorted({topic for topic, _ in partitions})).topics
-    led = {(topic.name, each.partition_index) for topic in topics for each in topic.partitions if each.leader_id >= 0}
-    return [one for one in partitions if one in led]

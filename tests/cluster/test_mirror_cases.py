@@ -29,8 +29,8 @@ from millstream.broker.client.offsets import (
 )
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import add_partitions
+from millstream.broker.mirrors.group_offsets import GroupCopier
 from millstream.broker.mirrors.settings import parse_settings
-from millstream.broker.mirrors.sync_groups import GroupCopier
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 
 PARTITION = ("orders", 0)

@@ -96,7 +96,7 @@ def test_login_with_the_permissions_of_a_consumer_is_enough(tmp_path: Path) -> N
         mirrored.wait_until_copied("orders")
         with connected(target.bootstrap) as client:
             mirrored.wait(lambda _: committed_offsets(client, "billing") == {("orders", 0): 1}, "offsets of the group")
-        hidden = {"topic settings", "acls"}
+        hidden = {"topic settings", "group settings", "cluster-wide settings", "acls"}
         mirrored.wait(lambda found: {each.kind for each in found.skipped} == hidden, f"only {hidden} in the list")
         mirrored.stop("promote", "orders")
 

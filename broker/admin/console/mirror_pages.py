@@ -26,6 +26,7 @@ from millstream.broker.admin.console.layout import (
 from millstream.broker.admin.console.topic_actions import require_name
 from millstream.broker.admin.console.visitor import Visitor
 from millstream.broker.client.mirrors import (
+    STALLED,
     ChangeTopics,
     Command,
     DescribeMirrors,
@@ -169,16 +170,18 @@ def _numbers(totals: Totals) -> tuple[str, str, str]:
 
 
 def _states(totals: Totals) -> Html | str:
-    """Whether a topic has failed, or else the state that all topics have."""
+    """Whether a topic has failed or is stalled, or else the state that all topics have."""
     if not totals.states:
         return "no topics yet"
     if FAILED in totals.states:
         return _state(FAILED)
+    if totals.stalled_partitions:
+        return _state(STALLED)
     return _state(*totals.states) if len(totals.states) == 1 else element("span", "mixed", class_="state")
 
 
 def _state(state: str, reason: str = "") -> Html:
-    kind = "bad" if state == FAILED else "good" if state == MirrorState.MIRRORING.name else ""
+    kind = "bad" if state in (FAILED, STALLED) else "good" if state == MirrorState.MIRRORING.name else ""
     return element("span", state.lower().replace("_", " "), class_=f"state {kind}".strip(), title=reason or None)
 
 

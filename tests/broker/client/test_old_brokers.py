@@ -9,14 +9,17 @@ from typing import BinaryIO
 
 import pytest
 from support.processes.ports import free_ports
+from support.processes.secure_broker import ALICE, PASSWORD, PLAIN_USERS
 
 from millstream.broker.client.client import Bootstrap, Client
-from millstream.broker.client.consumer import Progress, consume, last_batch
+from millstream.broker.client.comparing import Log, end_alike
+from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.groups import delete_group, describe_group, group_lag, list_groups
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.client.producer import ACKS_ALL, Producer
 from millstream.broker.client.topics import create_topic, delete_topic
+from millstream.broker.security.client_config import client_security
 from millstream.protocol import ApiKey, ErrorCode, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import decode_request_header, response_header
@@ -31,7 +34,7 @@ KAFKA_2_1 = {
     ApiKey.OFFSET_FETCH: 5, ApiKey.FIND_COORDINATOR: 2, ApiKey.JOIN_GROUP: 3, ApiKey.HEARTBEAT: 2,
     ApiKey.LEAVE_GROUP: 2, ApiKey.SYNC_GROUP: 2, ApiKey.DESCRIBE_GROUPS: 2, ApiKey.LIST_GROUPS: 2,
     ApiKey.API_VERSIONS: 2, ApiKey.CREATE_TOPICS: 3, ApiKey.DELETE_TOPICS: 3, ApiKey.INIT_PRODUCER_ID: 1,
-    ApiKey.DELETE_GROUPS: 1,
+    ApiKey.DELETE_GROUPS: 1, ApiKey.SASL_HANDSHAKE: 1, ApiKey.SASL_AUTHENTICATE: 0,
 }  # fmt: skip
 # Brokers answer such requests with messages in the format before Kafka 0.11. Newer ones do the same for topics that
 # have this format on the disk.
@@ -84,6 +87,24 @@ def _read_frame(file: BinaryIO) -> bytes:
     return file.read(int.from_bytes(file.read(4)))
 
 
+def test_login_uses_the_versions_of_an_old_broker(start_broker):
+    with OldBroker(KAFKA_2_1) as old:
+        plain, port = free_ports(2)
+        old.target = ("127.0.0.1", port)
+        start_broker(
+            {
+                "listeners": f"PLAINTEXT://127.0.0.1:{plain},SASL_PLAINTEXT://127.0.0.1:{port}",
+                "sasl.enabled.mechanisms": "PLAIN",
+                "listener.name.sasl_plaintext.plain.sasl.jaas.config": PLAIN_USERS,
+            }
+        )
+        login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"}
+        login |= {"sasl.username": ALICE, "sasl.password": PASSWORD}
+        client = Client(Bootstrap([("127.0.0.1", old.server_address[1])], 30, client_security(login, "the test")))
+        assert client.metadata([]).cluster_id
+        client.close()
+
+
 @pytest.mark.parametrize("newest", [KAFKA_2_1, OLD_MESSAGES], ids=["2.1", "old messages"])
 def test_records_and_groups_of_an_old_broker(newest, start_broker):
     with OldBroker(newest) as old:
@@ -110,9 +131,10 @@ def test_records_and_groups_of_an_old_broker(newest, start_broker):
         read = [record.key for _, records in consume(client, progress) for record in records]
         assert sorted(read) == sorted(2 * [str(number).encode() for number in range(20)])
 
-        # Old messages have no batches that could be compared.
-        ends = {None if (found := last_batch(client, one, end[one].offset)) is None else found[0] for one in partitions}
-        assert ends == {None} if newest is OLD_MESSAGES else None not in ends
+        # Old messages have no checksum of a batch, so their records are compared.
+        first_log, second_log = (Log(client, one) for one in partitions)
+        assert end_alike(first_log, first_log, 1)
+        assert not end_alike(first_log, second_log, 1)
 
         member = GroupConsumer(
             client, "billing", "orders", partitions=None, start_of=lambda assigned: dict.fromkeys(assigned, 0),

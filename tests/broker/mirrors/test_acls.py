@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.mirrors.sync_acls import acl_of
+from millstream.broker.mirrors.acl_rules import acl_of
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource
 
 ROW = {

@@ -1,0 +1,119 @@
+"""Finds out whether two partitions have the same records.
+
+The protocol promises the same records at the same offsets, but not the same batches: some brokers build them for each
+fetch, and compaction rewrites them. So equal checksums prove that two batches are equal, and different ones prove
+nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.consumer import (
+    DECOMPRESSED_BYTES_MAX,
+    PARTITION_BYTES,
+    Progress,
+    complete_batches,
+    consume,
+    fetch_batch,
+)
+from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.protocol import KafkaError
+from millstream.protocol.records import Buffer, Record, is_legacy, read_batch_header, read_message_set, read_records
+
+# The last committed record is searched in so many offsets first, and then in ever more.
+FIRST_WINDOW = 4
+WINDOW_GROWTH = 8
+# A fetch asks for this much for each offset that is wanted, so that reading a few records is cheap.
+BYTES_PER_OFFSET = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class Log:
+    """A partition, as a consumer with read_committed sees it. All methods raise ClientError or KafkaError."""
+
+    client: Client
+    partition: TopicPartition
+
+    def __str__(self) -> str:
+        return "{}-{}".format(*self.partition)
+
+    def start(self) -> int:
+        return list_offsets(self.client, [self.partition], EARLIEST)[self.partition].offset
+
+    def end(self) -> int:
+        """The last stable offset."""
+        return list_offsets(self.client, [self.partition], LATEST, read_committed=True)[self.partition].offset
+
+    def records(self, start: int, end: int) -> Iterator[Record]:
+        """`end` must not be after the last stable offset."""
+        size_bytes = min(PARTITION_BYTES, max(1, end - start) * BYTES_PER_OFFSET)
+        progress = Progress({self.partition: start}, {self.partition: end}, True, size_bytes)
+        for _, records in consume(self.client, progress):
+            yield from records
+
+    def record_at(self, offset: int) -> Record | None:
+        """None if no committed record has this offset."""
+        return next(self.records(offset, offset + 1), None) if self.start() <= offset < self.end() else None
+
+    def last_record(self, start: int, end: int) -> Record | None:
+        """The last committed record between these offsets."""
+        window = FIRST_WINDOW
+        while end > start:
+            first, last = max(start, end - window), None
+            for record in self.records(first, end):
+                last = record
+            if last is not None:
+                return last
+            end, window = first, window * WINDOW_GROWTH
+        return None
+
+
+def has_same_content(one: Record, other: Record) -> bool:
+    """Whether two records differ in nothing but their offsets."""
+    return (one.key, one.value, one.timestamp, one.headers) == (other.key, other.value, other.timestamp, other.headers)
+
+
+def end_alike(one: Log, other: Log, end: int) -> bool:
+    """Whether both have the same records just before the offset `end`, committed or not. They are then equal up to it.
+
+    False if one of them cannot be read there now."""
+    try:
+        first, second = (fetch_batch(log.client, log.partition, end - 1) for log in (one, other))
+        if first.error_code or second.error_code:
+            return False
+        ours, theirs = first.records or b"", second.records or b""
+        if _first_batch(ours, end) == _first_batch(theirs, end) is not None:
+            return True
+        has_last = all(any(each.offset == end - 1 for each in _records_of_first(data)) for data in (ours, theirs))
+        return has_last and batches_agree(ours, theirs, end) is True
+    except KafkaError:
+        return False
+
+
+def batches_agree(one: Buffer, other: Buffer, end: int) -> bool | None:
+    """Compares the first batch of two answers, in the offsets before `end` that both have. None if there are none.
+
+    Raises KafkaError if a batch cannot be decoded."""
+    ours, theirs = ({each.offset: each for each in _records_of_first(data)} for data in (one, other))
+    shared = [offset for offset in ours.keys() & theirs.keys() if offset < end]
+    return all(ours[offset] == theirs[offset] for offset in shared) if shared else None
+
+
+def _first_batch(data: Buffer, end: int) -> tuple[int, int] | None:
+    """Its offset and checksum, if it ends at `end`."""
+    if next(complete_batches(data), None) is None or is_legacy(data, 0):
+        return None
+    header = read_batch_header(data)
+    return (header.base_offset, header.crc) if header.next_offset == end else None
+
+
+def _records_of_first(data: Buffer) -> list[Record]:
+    found = next(complete_batches(data), None)
+    if found is None:
+        return []
+    if is_legacy(data, 0):
+        return read_message_set(data[: found[1]], decompressed_bytes_max=DECOMPRESSED_BYTES_MAX).records
+    return read_records(data, 0, read_batch_header(data), decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)

@@ -1,0 +1,100 @@
+"""Names what belongs to a whole cluster, and is never copied: settings of brokers, quotas and users.
+
+They would change what the other clients of the copy's cluster get. Passwords cannot even be read.
+"""
+
+from __future__ import annotations
+
+import re
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_configs
+from millstream.broker.client.errors import check
+from millstream.broker.mirrors.remarks import Skip, name_first
+from millstream.broker.mirrors.setting_rules import Configs, differences
+from millstream.broker.mirrors.settings import CLIENT_ID
+from millstream.protocol import ApiKey, KafkaError
+from millstream.protocol.config_numbers import ConfigSource, ResourceType
+from millstream.protocol.messages.quotas import DescribeClientQuotasRequest, DescribeClientQuotasResponse
+from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse
+
+# The settings of brokers that change what clients can do, apart from the defaults of topics and groups.
+FOR_CLIENTS = re.compile(
+    r"""
+    auto\.create\.topics\.enable | delete\.topic\.enable | num\.partitions | log\.cleaner\.enable
+    | (alter\.config|create\.topic)\.policy\.class\.name
+    | fetch\.max\.bytes | socket\.request\.max\.bytes | connections\.max\.idle\.ms | max\.connection.*
+    | offset\.metadata\.max\.bytes | offsets\.retention\.minutes | errors\.deadletterqueue\..*
+    | group\.(\w+\.)?(min|max)\..* | group\.\w+\.assignors
+    | group\.consumer\.migration\.policy | group\.coordinator\.rebalance\.protocols
+    | producer\.id\.expiration\.ms | transactional\.id\.expiration\.ms
+    | transaction\.max\.timeout\.ms | transaction\.two\.phase\.commit\.enable
+    """,
+    re.VERBOSE,
+)
+# What is reported if a login may not see one of these.
+UNREAD = "cluster-wide settings"
+
+
+def name_cluster_differences(skip: Skip, source: Client, target: Client) -> None:
+    """Raises ClientError."""
+    unread: dict[str, list[str]] = {}
+    for what, compare in (("settings of brokers", _brokers), ("quotas", _quotas), ("users", _users)):
+        try:
+            compare(skip, source, target)
+        except KafkaError as error:
+            unread.setdefault(error.code.name, []).append(what)
+    for code, names in unread.items():
+        skip(UNREAD, f"({', '.join(names)})", f"they cannot be compared ({code})")
+
+
+def _brokers(skip: Skip, source: Client, target: Client) -> None:
+    name_broker_differences(skip, _broker_settings(source), _broker_settings(target))
+
+
+def name_broker_differences(skip: Skip, source: Configs, target: Configs) -> None:
+    """Only values that somebody has chosen count, not the defaults of two releases."""
+    for each in differences(source, target):
+        origins = {side[each.setting].config_source for side in (source, target) if each.setting in side}
+        is_shown = bool(source) and bool(target) and each.source is not None
+        if is_shown and origins != {ConfigSource.DEFAULT} and FOR_CLIENTS.fullmatch(each.setting):
+            skip("broker setting", each.setting, each.text)
+
+
+def _broker_settings(client: Client) -> Configs:
+    if ApiKey.DESCRIBE_CONFIGS not in client.any().api_versions:
+        return {}
+    broker = str(client.retry(client.brokers)[0])
+    return {each.name: each for each in describe_configs(client, ResourceType.BROKER, broker)}
+
+
+def _quotas(skip: Skip, source: Client, target: Client) -> None:
+    if (theirs := _quotas_of(source)) and (missing := sorted(theirs - _quotas_of(target))):
+        skip("quota", name_first(missing, "quotas"), "quotas are not copied. To set them: millstream quotas set")
+
+
+def _quotas_of(client: Client) -> set[str]:
+    """Without those of the mirror itself."""
+    if ApiKey.DESCRIBE_CLIENT_QUOTAS not in client.any().api_versions:
+        return set()
+    response = client.send_to_any(DescribeClientQuotasRequest(components=[]), DescribeClientQuotasResponse)
+    check(response.error_code, response.error_message, about="quotas")
+    found = set()
+    for entry in response.entries or ():
+        if all(each.entity_name != CLIENT_ID for each in entry.entity):
+            owners = sorted(f"{each.entity_type} {each.entity_name or '(default)'}" for each in entry.entity)
+            found |= {f"{value.key}={value.value:.15g} of {' and '.join(owners)}" for value in entry.values}
+    return found
+
+
+def _users(skip: Skip, source: Client, target: Client) -> None:
+    if (theirs := _users_of(source)) and (missing := sorted(theirs - _users_of(target))):
+        skip("user", name_first(missing, "users"), "passwords cannot be read. Create the user again: millstream users")
+
+
+def _users_of(client: Client) -> set[str]:
+    if ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS not in client.any().api_versions:
+        return set()
+    response = client.send_to_any(DescribeUserScramCredentialsRequest(users=None), DescribeUserScramCredentialsResponse)
+    check(response.error_code, response.error_message, about="users")
+    return {each.user for each in response.results if not each.error_code}

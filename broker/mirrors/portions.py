@@ -1,0 +1,33 @@
+"""How much a mirror transfers at once. It follows from the measured speed of the other cluster.
+
+A slow line or a quota must not make one transfer so long that other partitions wait, or that a transaction expires.
+"""
+
+from __future__ import annotations
+
+# How long one transfer should take at most. It can take twice as long before the size follows.
+GOAL_S = 5.0
+BYTES_MIN = 4 * 1024
+
+
+class Portion:
+    """`size_bytes` doubles while transfers are fast, and shrinks at once when one was slow. For one thread."""
+
+    def __init__(self, first_bytes: int, bytes_max: int) -> None:
+        self.size_bytes = min(first_bytes, bytes_max)
+        self._bytes_max = bytes_max
+
+    def took(self, size_bytes: int, seconds: float) -> None:
+        if seconds > GOAL_S:
+            # A small transfer that was slow shows a delay, which says little about the speed.
+            is_full = 4 * size_bytes >= self.size_bytes
+            self._shrink_to(int(size_bytes * GOAL_S / seconds) if is_full else self.size_bytes // 2)
+        elif 4 * size_bytes >= self.size_bytes:
+            self.size_bytes = min(2 * self.size_bytes, self._bytes_max)
+
+    def was_throttled(self) -> None:
+        """The other cluster has transferred nothing, because so much exceeds a quota."""
+        self._shrink_to(self.size_bytes // 2)
+
+    def _shrink_to(self, size_bytes: int) -> None:
+        self.size_bytes = min(self.size_bytes, max(BYTES_MIN, size_bytes))

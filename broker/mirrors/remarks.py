@@ -1,0 +1,28 @@
+"""How a mirror names what it does not copy."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+# Reports one thing that was not copied: kind, name and reason.
+Skip = Callable[[str, str, str], None]
+
+
+class Remarks:
+    """Collects remarks about settings. Those that differ only in their topic or group become one."""
+
+    def __init__(self, owners: str = "topics") -> None:
+        self._owners = owners
+        self._found: dict[tuple[str, str, str], list[str]] = {}
+
+    def add(self, kind: str, setting: str, owner: str, why: str) -> None:
+        self._found.setdefault((kind, setting, why), []).append(owner)
+
+    def report(self, skip: Skip) -> None:
+        for (kind, setting, why), owners in sorted(self._found.items()):
+            skip(kind, f"{setting} of {name_first(owners, self._owners)}", why)
+
+
+def name_first(names: Sequence[str], kind: str = "topics") -> str:
+    """One line is enough for thousands of topics."""
+    return names[0] if len(names) == 1 else f"{names[0]} and {len(names) - 1} more {kind}"

@@ -1,0 +1,151 @@
+"""Compares the settings of a topic or group on both sides of a mirror, and copies them.
+
+Every effective difference is either copied or named. It does not matter whether a value was set on the topic, comes
+from the brokers, or is a default. There is no list of the settings that are copied, so a new one cannot be forgotten.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.protocol import ApiKey, KafkaError
+from millstream.protocol.config_numbers import ConfigSource, ResourceType
+from millstream.protocol.messages.configs import DescribeConfigsResourceResult
+
+# By the name of a setting.
+Configs = Mapping[str, DescribeConfigsResourceResult]
+
+POLICY = "cleanup.policy"
+# With a lower value, a topic loses records sooner. A negative one means no limit.
+KEEPING = ("delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms")
+# These decide what a topic deletes.
+DELETING = (POLICY, *KEEPING)
+# Releases before 0.11 stored records in another format, and later ones could keep it. Consumers get the same records.
+FORMAT = "message.format.version"
+EXCLUDED = "topic.properties.exclude has it"
+
+
+class Difference(NamedTuple):
+    """The values in effect. None: this side does not have the setting."""
+
+    setting: str
+    source: str | None
+    copy: str | None
+
+    @property
+    def text(self) -> str:
+        source, copy = ("unknown" if value is None else value or "empty" for value in (self.source, self.copy))
+        return f"it is {source} at the source, and {copy} at the copy"
+
+
+def differences(source: Configs, copy: Configs) -> list[Difference]:
+    """A setting that only one side knows counts if it was changed from its default there."""
+    found = []
+    for name in sorted((source.keys() | copy.keys()) - {FORMAT}):
+        ours, theirs = (side[name].value if name in side else None for side in (source, copy))
+        if ours is None or theirs is None:
+            only = source.get(name) if theirs is None else copy[name]
+            if only is not None and only.value is not None and only.config_source != ConfigSource.DEFAULT:
+                found.append(Difference(name, ours, theirs))
+        elif _meaning(ours) != _meaning(theirs):
+            found.append(Difference(name, ours, theirs))
+    return found
+
+
+def _meaning(text: str) -> object:
+    """Brokers write numbers and lists in different ways, such as 5.0E-4 and `delete, compact`."""
+    for number in (int, float):
+        try:
+            return number(text)
+        except ValueError:
+            continue
+    return text.lower() if text.lower() in ("true", "false") else {item.strip() for item in text.split(",")}
+
+
+def is_own(configs: Configs, setting: str) -> bool:
+    """Whether it was set on the topic or group itself."""
+    return setting in configs and configs[setting].config_source in (ConfigSource.TOPIC, ConfigSource.GROUP)
+
+
+def deletes_more(difference: Difference) -> bool:
+    """Whether the copy could lose records if it got the value of the source."""
+    setting, source, copy = difference
+    if source is None or copy is None:
+        return False
+    if setting == POLICY:
+        return any(policy in source and policy not in copy for policy in ("compact", "delete"))
+    return setting in KEEPING and _limit(source) < _limit(copy)
+
+
+def _limit(text: str) -> float:
+    return int(text) if text.isdecimal() else math.inf
+
+
+def plan(
+    source: Configs, copy: Configs, is_excluded: Callable[[str], bool], why_kept: Callable[[Difference], str]
+) -> tuple[dict[str, str], dict[str, str]]:
+    """The values that the copy must get, and why the other differences stay, both by setting.
+
+    `why_kept` says why the copy keeps its value. It returns nothing if it does not."""
+    found = {each.setting: each for each in differences(source, copy)}
+    # These have the same value now, and keep it when the default of the copy's brokers changes.
+    changes = {
+        name: config.value
+        for name, config in source.items()
+        if config.value is not None and is_own(source, name) and name in copy and not is_own(copy, name)
+        if name not in found and name != FORMAT and not is_excluded(name)
+    }
+    reasons = {}
+    for name, difference in found.items():
+        if is_excluded(name):
+            reasons[name] = f"{difference.text}. {EXCLUDED}"
+        elif difference.copy is None:
+            reasons[name] = "the cluster of the copy does not have it"
+        elif difference.source is None:
+            reasons[name] = f"it is {difference.copy} at the copy, and the source does not have it"
+        elif why := why_kept(difference):
+            reasons[name] = f"{difference.text}. {why}"
+        else:
+            changes[name] = difference.source
+    return changes, reasons
+
+
+def set_settings(target: Client, kind: ResourceType, name: str, changes: Mapping[str, str]) -> dict[str, str]:
+    """If some values are refused, the others are set. Returns why, by setting. Raises ClientError."""
+    if not changes:
+        return {}
+    if ApiKey.INCREMENTAL_ALTER_CONFIGS not in target.any().api_versions:
+        return dict.fromkeys(changes, "the cluster of the copy cannot change single settings")
+    try:
+        alter_configs(target, kind, name, Alterations(set=changes), validate_only=False)
+    except KafkaError as error:
+        if len(changes) == 1:
+            return dict.fromkeys(changes, str(error))
+    else:
+        return {}
+    refusals: dict[str, str] = {}
+    # The policy comes last, because the others limit what it deletes.
+    for setting in sorted(changes, key=POLICY.__eq__):
+        refusals |= set_settings(target, kind, name, {setting: changes[setting]})
+    return refusals
+
+
+def copy_settings(
+    target: Client,
+    kind: ResourceType,
+    name: str,
+    sides: tuple[Configs, Configs],
+    is_excluded: Callable[[str], bool],
+    why_kept: Callable[[Difference], str],
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Carry out the `plan` for the settings of source and copy. Returns what was set, and why differences stay."""
+    changes, reasons = plan(*sides, is_excluded, why_kept)
+    refusals = set_settings(target, kind, name, changes)
+    for each in differences(*sides) if refusals else ():
+        if each.setting in refusals:
+            reasons[each.setting] = f"{each.text}. {refusals[each.setting]}"
+    return {setting: value for setting, value in changes.items() if setting not in refusals}, reasons

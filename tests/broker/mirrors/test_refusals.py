@@ -1,0 +1,271 @@
+"""Each partition advances by itself, whatever the other cluster refuses. One that does not is not shown as healthy."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import threading
+
+import pytest
+from support.mirrors import connected, until
+from support.mirrors.commands import Commands, setting, values
+from support.mirrors.proxy import proxied_node
+from support.processes.broker_process import BrokerProcess
+from support.processes.confluent import create_topic, deliver, producer
+
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.protocol import ApiKey, ErrorCode
+from millstream.protocol.messages.fetch import FetchResponse
+from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
+from millstream.protocol.records import build_batch, iterate_batches, read_records
+
+pytestmark = pytest.mark.slow
+FEW = {"transaction.state.log.num.partitions": "1"}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with BrokerProcess(tmp_path_factory.mktemp("here"), FEW) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def proxy(tmp_path_factory):
+    with proxied_node(tmp_path_factory.mktemp("other"), FEW) as started:
+        yield started
+
+
+@pytest.fixture
+def other(proxy):
+    yield proxy
+    proxy.changes.clear()
+
+
+@pytest.fixture
+def here(node):
+    return node.bootstrap
+
+
+@pytest.fixture
+def mirror(request, here, capfd):
+    """Its name is that of the test's topic. It ends with the test, because the next one changes the proxy."""
+    commands = Commands(request.node.name.removeprefix("test_")[:30], here, capfd)
+    yield commands
+    commands.run("failover")
+    assert not commands.run("delete")[0]
+
+
+def numbers(first, end):
+    return [b"%d" % number for number in range(first, end)]
+
+
+def write(bootstrap, topic, found, **settings):
+    deliver(producer(bootstrap, **settings), topic, [{"value": value} for value in found])
+
+
+def compare_again(mirror):
+    """A mirror with new settings compares its last batches, as after a restart."""
+    assert not mirror.run("alter", "--set", "fetch.backoff.ms=49")[0]
+
+
+# --- incoming ---
+
+
+def test_source_that_builds_its_batches_for_each_fetch_is_copied(mirror, here, other):
+    def rebuild(request, ask):
+        """Each batch begins two records before the offset that was asked for."""
+        wanted = request.topics[0].partitions[0]
+        offset, wanted.fetch_offset, wanted.partition_max_bytes, request.max_bytes = wanted.fetch_offset, 0, 9999, 9999
+        response = ask()
+        data = response.responses[0].partitions[0]
+        stored = bytes(data.records or b"")
+        records = [
+            record
+            for position, header in iterate_batches(stored)
+            for record in read_records(stored, position, header, decompressed_bytes_max=9999)
+        ][max(0, offset - 2) : offset + 3]
+        has_new = records and records[-1].offset >= offset
+        data.records = build_batch(records, base_offset=records[0].offset, partition_leader_epoch=0) if has_new else b""
+        return response
+
+    other.changes[ApiKey.FETCH] = rebuild
+    write(other.direct, mirror.name, numbers(0, 10))
+    mirror.create("--from", other.bootstrap)
+    until(lambda: values(here, mirror.name) == numbers(0, 10))
+    compare_again(mirror)
+    write(other.direct, mirror.name, numbers(10, 20))
+    until(lambda: values(here, mirror.name) == numbers(0, 20))
+    assert mirror.states() == {f"{mirror.name}-0": "MIRRORING"}
+
+
+def test_throttled_answers_without_partitions_are_asked_again(mirror, here, other):
+    create_topic(other.direct, mirror.name, 3)
+    records = [{"value": b"1", "partition": index} for index in range(3)]
+    deliver(producer(other.direct), mirror.name, records)
+    mirror.create("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    is_throttled = itertools.cycle([True, True, False])
+    other.changes[ApiKey.FETCH] = lambda _, ask: FetchResponse(throttle_time_ms=10) if next(is_throttled) else ask()
+    compare_again(mirror)
+    deliver(producer(other.direct), mirror.name, records)
+    until(lambda: [values(here, mirror.name, index) for index in range(3)] == [[b"1", b"1"]] * 3)
+
+
+def test_wrong_leader_epochs_of_old_metadata_do_not_stop_the_copy(mirror, here, other):
+    def before_version_9(_, ask):
+        response = ask()
+        for each in response.api_keys:
+            each.max_version = 8 if each.api_key == ApiKey.METADATA else each.max_version
+        return response
+
+    def other_epochs(_, ask):
+        response = ask()
+        for partition in [each for topic in response.topics for each in topic.partitions]:
+            partition.leader_epoch += 1
+        return response
+
+    other.changes |= {ApiKey.API_VERSIONS: before_version_9, ApiKey.METADATA: other_epochs}
+    write(other.direct, mirror.name, numbers(0, 3))
+    mirror.create("--from", other.bootstrap)
+    until(lambda: values(here, mirror.name) == numbers(0, 3))
+
+
+def test_damaged_and_withheld_partitions_are_stalled_while_others_go_on(mirror, here, other):
+    def spoil(_, ask):
+        response = ask()
+        for data in [each for topic in response.responses for each in topic.partitions if each.records]:
+            stored = bytes(data.records)
+            data.records = (stored[:-1] + b"\xff", b"", stored)[data.partition_index]
+        return response
+
+    other.changes[ApiKey.FETCH] = spoil
+    create_topic(other.direct, mirror.name, 3)
+    deliver(producer(other.direct), mirror.name, [{"value": b"1", "partition": index} for index in range(3)])
+    mirror.create("--from", other.bootstrap, "--set", "request.timeout.ms=2000")
+
+    until(lambda: list(mirror.states().values()) == ["STALLED", "STALLED", "MIRRORING"])
+    until(lambda: values(here, mirror.name, 2) == [b"1"])
+    assert "the source sends a damaged batch at offset 0" in mirror.run("status")[1]
+    other.changes.clear()
+    until(lambda: set(mirror.states().values()) == {"MIRRORING"} and values(here, mirror.name) == [b"1"])
+
+
+# --- outgoing ---
+
+
+@pytest.mark.parametrize("shows_limit", [True, False], ids=["known", "hidden"])
+def test_small_limit(shows_limit, here, other, capfd):
+    """Batches of both kinds are split: those that were joined, and those that were stored too large."""
+
+    def hide(_, ask):
+        response = ask()
+        for result in response.results:
+            result.error_code, result.configs = ErrorCode.TOPIC_AUTHORIZATION_FAILED, []
+        return response
+
+    mirror = Commands(f"limit-{shows_limit}", here, capfd)
+    if not shows_limit:
+        other.changes[ApiKey.DESCRIBE_CONFIGS] = hide
+    create_topic(other.direct, mirror.name, configs={"max.message.bytes": "10000"})
+    records = [os.urandom(1000) for _ in range(100)]
+    write(here, mirror.name, records[:50], batch_num_messages=1)
+    write(here, mirror.name, records[50:], linger_ms=200)
+    mirror.create("--to", other.bootstrap, "--set", "topic.properties.exclude=max.message.bytes")
+    until(lambda: values(other.direct, mirror.name) == records)
+    assert not mirror.run("delete")[0]
+
+
+def test_refused_partitions_neither_stop_others_nor_abort_their_records(mirror, here, other):
+    refused = f"{mirror.name}-refused"
+    create_topic(here, refused, 4, configs={"message.timestamp.after.max.ms": str(2**62)})
+    deliver(producer(here), refused, [{"value": b"x", "partition": n, "timestamp": 2**42} for n in range(4)])
+    write(here, mirror.name, numbers(0, 10))
+    mirror.create("--to", other.bootstrap)
+
+    until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+    until(lambda: list(mirror.states().values()) == ["MIRRORING", *["FAILED"] * 4])
+    with connected(other.direct) as client:
+        assert Log(client, (mirror.name, 0)).record_at(0).value == b"0"
+
+
+def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
+    """The busy topic has an idle partition, which is always first in the line."""
+    busy, large, is_done = f"{mirror.name}-a", f"{mirror.name}-b", threading.Event()
+    create_topic(here, busy, 2)
+    create_topic(here, large, configs={"max.message.bytes": "5000000"})
+    clicks = producer(here, linger_ms=0)
+
+    def click_first(_, ask):
+        """So the busy topic has a new record in each round."""
+        if not is_done.is_set():
+            deliver(clicks, busy, [{"value": b"click", "partition": 1}])
+        return ask()
+
+    other.changes[ApiKey.END_TXN] = click_first
+    deliver(clicks, busy, [{"value": b"click", "partition": 1}])
+    videos = [os.urandom(1_500_000) for _ in range(3)]
+    write(here, large, videos, message_max_bytes=5_000_000, batch_num_messages=1)
+    mirror.create("--to", other.bootstrap)
+    until(lambda: values(other.direct, large) == videos)
+    is_done.set()
+
+
+def test_setting_that_a_policy_refuses_is_named_and_the_topic_is_copied(mirror, here, other):
+    def create(request, ask):
+        [topic] = request.topics
+        if any(each.name == "segment.bytes" for each in topic.configs):
+            return CreateTopicsResponse(topics=[CreatableTopicResult(name=topic.name, error_code=44)])
+        return ask()
+
+    def refuse(request, ask):
+        request.validate_only = True
+        response = ask()
+        response.responses[0].error_code, response.responses[0].error_message = 44, "below the minimum"
+        return response
+
+    other.changes |= {ApiKey.CREATE_TOPICS: create, ApiKey.INCREMENTAL_ALTER_CONFIGS: refuse}
+    create_topic(here, mirror.name, configs={"segment.bytes": "26214400", "retention.ms": "-1"})
+    write(here, mirror.name, numbers(0, 3))
+    mirror.create("--to", other.bootstrap)
+
+    until(lambda: values(other.direct, mirror.name) == numbers(0, 3))
+    assert setting(other.direct, mirror.name, "retention.ms") == "-1"
+    assert "below the minimum" in mirror.wait_until_synced()
+    mirror.wait_for_remark(f"segment.bytes of {mirror.name}: it is 26214400 at the source")
+
+
+def test_group_goes_on_at_its_record_when_the_table_has_no_entry_for_it(mirror, here, other):
+    writer = producer(here, transactional_id=mirror.name, linger_ms=0, retry_backoff_ms=1)
+    writer.init_transactions()
+    for value in numbers(0, 110):  # more than the entries of one round
+        writer.begin_transaction()
+        writer.produce(mirror.name, value)
+        writer.commit_transaction()
+    with connected(here) as client:
+        for count in (50, 51, 52):
+            commit_offsets(client, f"read-{count}", {(mirror.name, 0): 2 * count - 1})
+    mirror.create("--to", other.bootstrap)
+    mirror.wait_until_synced()
+    with connected(other.direct) as client:
+        for count in (50, 51, 52):
+            offset, log = committed_offsets(client, f"read-{count}")[mirror.name, 0], Log(client, (mirror.name, 0))
+            assert [record.value for record in log.records(offset, log.end())] == numbers(count, 110)
+
+
+def test_way_back_is_open_after_a_transaction_that_was_open_at_the_promotion(mirror, here, other, capfd):
+    write(other.direct, mirror.name, [b"committed"])
+    writer = producer(other.direct, transactional_id=mirror.name)
+    writer.init_transactions()
+    writer.begin_transaction()
+    deliver(writer, mirror.name, [{"value": b"open"}])
+    mirror.create("--from", other.bootstrap)
+    assert not mirror.run("promote")[0]
+    deliver(writer, mirror.name, [{"value": b"open, too"}])
+    writer.abort_transaction()
+    write(here, mirror.name, [b"new"])
+
+    back = Commands("back", here, capfd)
+    back.create("--to", other.bootstrap, topics=mirror.name)
+    until(lambda: values(other.direct, mirror.name) == [b"committed", b"new"])
+    assert not back.run("delete")[0]
