@@ -7,8 +7,9 @@ import typer
 from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.mirrors_create import alter, create
 from millstream.broker.cli.mirrors_options import DryRun, Name, Topics
-from millstream.broker.cli.mirrors_promote import failover, promote, sync
+from millstream.broker.cli.mirrors_promote import compare_with_source, copy_late, failover, promote, sync
 from millstream.broker.cli.mirrors_status import list_all, status
+from millstream.broker.cli.mirrors_verify import verify
 from millstream.broker.cli.output import counted, say
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, send_command
@@ -52,13 +53,16 @@ def _change(client: Client, command: ChangeTopics, done: str) -> None:
 app.command("sync", cls=KafkaCommand)(sync)
 app.command("promote", cls=KafkaCommand)(promote)
 app.command("failover", cls=KafkaCommand)(failover)
+app.command("verify", cls=KafkaCommand)(verify)
+app.command("copy-late", cls=KafkaCommand)(copy_late)
 
 
 @app.command("delete", cls=KafkaCommand)
 def delete(client: Client, name: Name, dry_run: DryRun = False) -> None:
     """Delete a mirror. Its copies must be promoted first. No topic is deleted."""
+    late = compare_with_source(client, ChangeTopics(name, "compare-briefly")).refusals
     outcome = send_command(client, DeleteMirror(name, dry_run), Outcome)
     deleted, kept = ("This would delete", "keep") if dry_run else ("Deleted", "kept")
     say(f"{deleted} {name}, and {kept} {counted(len(outcome.topics), 'topic')} with all records.")
-    for message in outcome.messages:
+    for message in [*outcome.messages, *late]:
         say(message)

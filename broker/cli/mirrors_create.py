@@ -85,7 +85,7 @@ def create(
 ) -> None:
     """Copy topics from another cluster, or to one, and keep the copies up to date.
 
-    The source can be Apache Kafka from 2.1 on, Redpanda, a managed service or another Millstream. The copies have the
+    The source can be Apache Kafka from 2.1 on, or another Millstream. Other brokers are untried. The copies have the
     same offsets, so a consumer only changes its address. They are read-only until `promote` or `failover`.
 
     \b
@@ -101,7 +101,7 @@ def create(
         raise typer.BadParameter("--existing, --from-time, --records and --once need --from")
     texts = {
         **_settings_of_options(source, target, topics, prefix, from_time, records),
-        **_connection_settings(command_config, schema_registry),
+        **connection_settings(command_config, schema_registry),
         **parse_settings(settings or [], option="--set"),
     }
     with connected(bootstrap_server, command_config=cluster_config) as client:
@@ -139,7 +139,7 @@ def alter(
       millstream mirrors alter main --command-config client.properties
       millstream mirrors alter main --set mirror.replication.throttled.rate=1000000
     """
-    changes: dict[str, str | None] = {**_connection_settings(command_config, schema_registry)}
+    changes: dict[str, str | None] = {**connection_settings(command_config, schema_registry)}
     changes |= parse_settings(settings or [], option="--set")
     changes |= dict.fromkeys(reset or [])
     if source is not None:
@@ -169,7 +169,7 @@ def _settings_of_options(
     return {key: value for key, value in given.items() if value is not None}
 
 
-def _connection_settings(command_config: str | None, schema_registry: str | None) -> dict[str, str]:
+def connection_settings(command_config: str | None, schema_registry: str | None) -> dict[str, str]:
     return {**_source_settings(command_config), **_registry_settings(schema_registry)}
 
 

@@ -1,12 +1,16 @@
-"""Options that several subcommands of `millstream mirrors` have."""
+"""Options and the exit status that several subcommands of `millstream mirrors` have."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, NoReturn
 
 import typer
 
 from millstream.broker.cli.options import BOOTSTRAP_VARIABLES, COMMAND_CONFIG_VARIABLE
+from millstream.broker.cli.output import say
+
+# The command has done its work, but the two clusters differ. With exit status 1, nothing has changed.
+DIFFERS = 3
 
 Name = Annotated[str, typer.Argument(metavar="MIRROR", help="Name of the mirror.")]
 Topics = Annotated[
@@ -53,3 +57,8 @@ ClusterConfig = Annotated[
         help="Client settings for the Millstream cluster, if it needs TLS or a login.",
     ),
 ]
+
+
+def end_with_differences(message: str) -> NoReturn:
+    say(f"millstream: {message}")
+    raise typer.Exit(DIFFERS)

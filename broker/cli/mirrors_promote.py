@@ -1,4 +1,4 @@
-"""`millstream mirrors sync`, `promote` and `failover`: let clients move to the copies."""
+"""`millstream mirrors sync`, `promote`, `failover` and `copy-late`: let clients move to the copies."""
 
 from __future__ import annotations
 
@@ -9,12 +9,13 @@ from typing import Annotated
 import msgspec
 import typer
 
-from millstream.broker.cli.mirrors_options import DryRun, Name, Topics
+from millstream.broker.cli.mirrors_options import DryRun, Name, Topics, end_with_differences
 from millstream.broker.cli.options import Json
 from millstream.broker.cli.output import counted, say, show_json
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
+    COPY_LATE,
     STOPPED,
     ChangeTopics,
     Outcome,
@@ -31,11 +32,14 @@ WRITABLE_POLL_S = 0.1
 def sync(client: Client, name: Name) -> None:
     """Copy new topics, offsets of groups, settings and permissions now. Otherwise, that happens every minute.
 
-    Use it when the consumers have stopped, before they start at the other cluster.
+    Use it when the consumers have stopped, before they start at the other cluster. It also compares some records of
+    both sides. The exit status is 3 if they differ, or if the source has got records after the promotion.
     """
     outcome = send_command(client, SyncMirror(name), Outcome)
-    for message in [*outcome.messages, *outcome.refusals]:
+    for message in [*outcome.messages, *outcome.refusals, *outcome.differences, *late_sentences(name, outcome)]:
         say(message)
+    if outcome.differences or outcome.late:
+        end_with_differences(f"the clusters differ. To compare everything: millstream mirrors verify {name}")
     if outcome.refusals:
         raise ClientError("wait until all records are copied, and run this again")
     say("Everything else is copied." if outcome.messages else "Everything is copied.")
@@ -54,46 +58,55 @@ def promote(
     """Make copies ordinary topics that accept records. Nothing is lost.
 
     First stop the producers at the source. This command waits until everything is copied. If the source does not
-    answer, it refuses: then use `failover`.
+    answer, it refuses: then use `failover`. With exit status 1, nothing has changed. With 3, copies were promoted, but
+    something needs attention.
     """
     outcome = _promote(client, ChangeTopics(name, "promote", topics, dry_run), wait_s=0 if dry_run else wait)
     if dry_run:
-        _show_plan(outcome, as_json, "Everything is copied")
+        _show_plan(outcome, as_json, "All records are copied")
         return
-    wait_until_writable(client, name, outcome.topics)
-    late = _late_records(client, name, topics)
-    if late is None:
-        outcome.messages.append("The source does not answer any more, so nobody knows if producers still write to it.")
+    _wait_after_change(client, name, outcome.topics)
+    late = compare_with_source(client, ChangeTopics(name, "compare", topics))
+    outcome.messages += late.messages
     if as_json:
-        show_json({"topics": outcome.topics, "late": late or []})
+        show_json({"topics": outcome.topics, "late": late.refusals, "messages": outcome.messages})
     else:
         _say_writable(outcome.topics, outcome.messages)
-    if late:
-        for line in late:
+    if late.refusals:
+        for line in late.refusals:
             say(line)
-        raise ClientError("producers have written to the source since then. Stop them, and copy these records yourself")
+        end_with_differences(f"producers have written to the source since then. {COPY_LATE.format(name)}")
 
 
 def _promote(client: Client, command: ChangeTopics, *, wait_s: float) -> Outcome:
     """Repeat the command until everything is copied. Raises ClientError if that takes longer than `wait_s`."""
     deadline = time.monotonic() + wait_s
     outcome = send_command(client, command, Outcome)
+    has_changed = outcome.has_changed
     while outcome.refusals and time.monotonic() < deadline:
         time.sleep(PROMOTE_POLL_S)
         outcome = send_command(client, command, Outcome)
+        has_changed |= outcome.has_changed
     if outcome.refusals:
         for refusal in outcome.refusals:
             say(refusal)
+        if has_changed:
+            end_with_differences(f"only some copies were promoted: see `millstream mirrors status {command.name}`")
         raise ClientError("the copies are not complete, so nothing has changed. Do producers still write there?")
     return outcome
 
 
-def _late_records(client: Client, name: str, topics: str) -> list[str] | None:
-    """What producers have written to the source after the copies were promoted. None if the source does not answer."""
+def compare_with_source(client: Client, command: ChangeTopics) -> Outcome:
+    """What the source has got after the promotion. If that is not known, a message says why."""
     try:
-        return send_command(client, ChangeTopics(name, "compare", topics), Outcome).refusals
-    except (ClientError, KafkaError):
-        return None
+        return send_command(client, command, Outcome)
+    except (ClientError, KafkaError) as error:
+        return Outcome(messages=[f"Nobody knows if producers still write to the source: {error}."])
+
+
+def late_sentences(name: str, outcome: Outcome) -> list[str]:
+    found = [f"Not copied: {each.kind} {each.name}: {each.why}." for each in outcome.late]
+    return [*found, f"{COPY_LATE.format(name)}."] if found else []
 
 
 def failover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun = False, as_json: Json = False) -> None:
@@ -105,7 +118,7 @@ def failover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun 
     if dry_run:
         _show_plan(outcome, as_json, "Nothing is known to be missing")
         return
-    wait_until_writable(client, name, outcome.topics)
+    _wait_after_change(client, name, outcome.topics)
     if as_json:
         show_json(msgspec.to_builtins(outcome))
     else:
@@ -113,7 +126,36 @@ def failover(client: Client, name: Name, topics: Topics = ".*", dry_run: DryRun 
     if outcome.refusals:
         for refusal in outcome.refusals:
             say(f"Unchanged: {refusal}")
-        raise ClientError(f"no writes yet to {counted(len(outcome.refusals), 'topic')}")
+        message = f"no writes yet to {counted(len(outcome.refusals), 'topic')}"
+        if outcome.topics:
+            end_with_differences(message)
+        raise ClientError(message)
+
+
+def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
+    """Append the records that the source got after `promote` or `failover`. They get new offsets here.
+
+    First stop the producers at the source. Each record is appended once, also if you run this again.
+    """
+    command, appended = ChangeTopics(name, "copy-late", topics), 0
+    while True:
+        outcome = send_command(client, command, Outcome)
+        appended += outcome.appended
+        if not outcome.has_more:
+            break
+    say(f"Appended {counted(appended, 'record')}.")
+    left = compare_with_source(client, ChangeTopics(name, "compare", topics))
+    for message in [*outcome.refusals, *left.messages, *left.refusals]:
+        say(message)
+    if outcome.refusals or left.refusals:
+        end_with_differences("the source still has records that this cluster lacks")
+
+
+def _wait_after_change(client: Client, name: str, topics: list[str]) -> None:
+    try:
+        wait_until_writable(client, name, topics)
+    except (ClientError, KafkaError) as error:
+        end_with_differences(f"the copies have stopped following the source, but: {error}")
 
 
 def _show_plan(outcome: Outcome, as_json: bool, complete: str) -> None:

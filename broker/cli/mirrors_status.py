@@ -7,13 +7,17 @@ from collections.abc import Iterator
 import msgspec
 
 from millstream.broker.cli.mirrors_options import Name, Topics
+from millstream.broker.cli.mirrors_promote import compare_with_source
 from millstream.broker.cli.options import Json
 from millstream.broker.cli.output import show, show_json, show_rows
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
+    COPY_LATE,
+    LATE,
     NEXT_STEPS,
     STALLED,
     STOPPED,
+    ChangeTopics,
     MirrorStatus,
     TopicStatus,
     describe_mirror,
@@ -79,6 +83,7 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     found = describe_mirror(client, name)
     matches, has_topics = name_matcher(topics), bool(found.topics)
     found.topics = [topic for topic in found.topics if matches(topic.name)]
+    doubts = _add_late_records(client, found, topics)
     if as_json:
         show_json(msgspec.to_builtins(found))
         return
@@ -101,7 +106,17 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     if has_topics and not found.topics:
         empty = f"None of its topics matches {topics!r}."
     show_rows(rows, columns=PARTITION_COLUMNS, as_json=False, empty=empty)
-    show(*_remarks(found))
+    show(*doubts, *_remarks(found))
+
+
+def _add_late_records(client: Client, found: MirrorStatus, topics: str) -> list[str]:
+    """The last refresh can be a minute old, and people delete the source next. Returns what could not be checked."""
+    if not any(topic.state == STOPPED for topic in found.topics):
+        return []
+    outcome = compare_with_source(client, ChangeTopics(found.name, "compare-briefly", topics))
+    if outcome.late or not outcome.messages:
+        found.skipped = [*(each for each in found.skipped if each.kind != LATE), *outcome.late]
+    return outcome.messages
 
 
 def _remarks(found: MirrorStatus) -> Iterator[str]:
@@ -120,6 +135,8 @@ def _remarks(found: MirrorStatus) -> Iterator[str]:
                 yield f"{place}, offsets {event.offset} to {event.end_offset - 1}: {event.text}."
     for skipped in found.skipped:
         yield f"Not copied: {skipped.kind} {skipped.name}: {skipped.why}."
+    if any(skipped.kind == LATE for skipped in found.skipped):
+        yield f"{COPY_LATE.format(found.name)}."
     states = {partition.state for topic in found.topics for partition in topic.partitions}
     for state in sorted(states & NEXT_STEPS.keys()):
         yield f"{state}: {NEXT_STEPS[state].format(found.name)}."

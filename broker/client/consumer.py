@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -53,13 +53,14 @@ class Progress:
     """The next offset to read in each partition, and the end offset. A partition without an end is read forever.
 
     With `read_committed`, records of open and aborted transactions are not read. A fetch returns up to
-    `partition_bytes` from each partition, but at least one batch.
+    `partition_bytes` from each partition, but at least one batch. `is_wanted` can leave out whole batches.
     """
 
     positions: dict[TopicPartition, int]
     ends: dict[TopicPartition, int] = field(default_factory=dict)
     read_committed: bool = False
     partition_bytes: int = PARTITION_BYTES
+    is_wanted: Callable[[BatchHeader], bool] | None = None
 
     def unfinished(self) -> list[TopicPartition]:
         return [one for one, position in self.positions.items() if one not in self.ends or position < self.ends[one]]
@@ -185,7 +186,7 @@ def _records(
 ) -> Iterator[tuple[TopicPartition, list[Record]]]:
     """The records of one response, from the current position. The last batch may be incomplete; it is fetched again."""
     aborted = AbortedRecords(data.aborted_transactions or ())
-    for records, next_offset in _batches(data.records or b"", aborted):
+    for records, next_offset in _batches(data.records or b"", aborted, progress.is_wanted):
         start, end = progress.positions[partition], progress.ends.get(partition, next_offset)
         wanted = [record for record in records if start <= record.offset < end]
         if wanted:
@@ -193,7 +194,9 @@ def _records(
         progress.positions[partition] = max(start, next_offset)
 
 
-def _batches(data: Buffer, aborted: AbortedRecords) -> Iterator[tuple[list[Record], int]]:
+def _batches(
+    data: Buffer, aborted: AbortedRecords, is_wanted: Callable[[BatchHeader], bool] | None
+) -> Iterator[tuple[list[Record], int]]:
     """The records of each complete batch, and the offset after it. Markers and aborted batches have none."""
     for position, end in complete_batches(data):
         if is_legacy(data, position):
@@ -203,7 +206,7 @@ def _batches(data: Buffer, aborted: AbortedRecords) -> Iterator[tuple[list[Recor
         else:
             header = read_batch_header(data, position)
             verify_crc(data, position, header)
-            if aborted.contain(data, position, header) or header.is_control:
+            if aborted.contain(data, position, header) or header.is_control or (is_wanted and not is_wanted(header)):
                 yield [], header.next_offset
             else:
                 found = read_records(data, position, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)

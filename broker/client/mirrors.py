@@ -5,6 +5,7 @@ Both are JSON in the private API Mirrors (protocol/messages/internal.py). States
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TypeVar
 
 import msgspec
@@ -19,14 +20,19 @@ from millstream.protocol.messages.internal import MirrorsRequest, MirrorsRespons
 STOPPED = "STOPPED"
 # Shown in place of MIRRORING for a partition that does not advance, although records wait or may wait.
 STALLED = "STALLED"
+# The kind of `Skipped` for records that the source got after their copy was promoted.
+LATE = "late records"
+COPY_LATE = "Stop the producers at the source. `millstream mirrors copy-late {}` appends these records here"
 # What happens next in the states that are not explained by a reason.
 NEXT_STEPS = {
     "PAUSED": "`millstream mirrors resume {}` continues",
     "LOG_TRUNCATION": "the copy is being compared with its source, and then goes on by itself",
     "STOPPING": "the copy accepts writes soon, without a further command",
     STALLED: "nothing is copied although records wait, or may wait. The mirror keeps trying",
-    STOPPED: "the topic accepts writes. When all do, `millstream mirrors delete {}` removes the mirror",
+    STOPPED: "the topic accepts writes. `millstream mirrors verify {}` shows whether it has all that the source has",
 }
+# Where an outgoing mirror keeps its table of offsets, at the target.
+TABLE_TOPIC = "mirror-offsets.{}.internal"
 # A node first copies what is missing, and thousands of groups and schemas take minutes. Without an answer, nobody would
 # know whether the copies accept writes.
 COPYING_S_MAX = 600.0
@@ -55,7 +61,8 @@ class AlterMirror(msgspec.Struct, tag="alter"):
 
 
 class ChangeTopics(msgspec.Struct, tag="change"):
-    """`action` is pause, resume, recover, promote or failover. `compare` shows what the source got after `promote`.
+    """`action` is pause, resume, recover, promote or failover. `compare` shows what the source got after `promote`,
+    `compare-briefly` gives up after a few seconds, and `copy-late` appends it.
 
     `topics` is a regular expression. `dry_run` only returns what would happen."""
 
@@ -190,6 +197,14 @@ class Outcome(msgspec.Struct, omit_defaults=True):
     messages: list[str] = []
     # Why it was not done. Empty if it was.
     refusals: list[str] = []
+    # Whether some topics have another state now, although others were refused.
+    has_changed: bool = False
+    # What reading both sides has shown, and records that the source got after the promotion.
+    differences: list[str] = []
+    late: list[Skipped] = []
+    # Of `copy-late`: how many records it has appended, and whether it must be repeated.
+    appended: int = 0
+    has_more: bool = False
 
 
 R = TypeVar("R")
@@ -237,6 +252,22 @@ def copied_topics(client: Client) -> dict[str, str] | None:
     return {
         topic.name: mirror.source_cluster_id for mirror in mirrors for topic in mirror.topics if topic.state != STOPPED
     }
+
+
+def sent_copies(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
+    """The topics that these mirrors write at another cluster, by their names there."""
+    found = set()
+    for mirror in mirrors:
+        if mirror.settings.get("mirror.direction") == "out" and mirror.source_cluster_id == cluster_id:
+            found.add(TABLE_TOPIC.format(mirror.name))
+            found |= {mirror.settings.get("mirror.topic.prefix", "") + topic.name for topic in mirror.topics}
+    return found
+
+
+def promoted_ends(topics: Iterable[TopicStatus]) -> dict[tuple[str, int], int]:
+    """Where those copies ended that are ordinary topics now. A partition that was added later ended at 0."""
+    stopped = [topic for topic in topics if topic.state == STOPPED]
+    return {(topic.name, each.partition): max(0, each.end_offset) for topic in stopped for each in topic.partitions}
 
 
 def describe_mirrors(client: Client, name: str = "") -> list[MirrorStatus]:

@@ -30,6 +30,7 @@ from millstream.protocol.messages.transactions import (
     InitProducerIdRequest,
     InitProducerIdResponse,
 )
+from millstream.protocol.records import Record, build_batch
 
 TRANSACTION_TIMEOUT_MS = 60_000
 # Newer versions of these requests belong to the second generation of transactions (KIP-890), or are for brokers only.
@@ -203,3 +204,17 @@ class TransactionalProducer:
 
     def _coordinator(self) -> Connection:
         return self._client.transaction_coordinator(self._transactional_id)
+
+
+def encode_records(
+    records: list[Record], producer_id: int, producer_epoch: int, base_sequence: int
+) -> tuple[bytes, int]:
+    """With `records` bound, this is an `EncodeBatch`. Their offsets must count from 0."""
+    data = build_batch(
+        records,
+        producer_id=producer_id,
+        producer_epoch=producer_epoch,
+        base_sequence=base_sequence,
+        transactional=True,
+    )
+    return data, len(records)

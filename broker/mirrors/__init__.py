@@ -9,11 +9,15 @@ replicate them as always. One node looks for new topics and for everything else 
 |---|---|
 | `settings.py` | the settings of a mirror |
 | `source_reader.py` | a thread that fetches from one broker of the source |
+| `batches.py`, `portions.py` | what is appended of an answer, and how large answers are |
 | `link.py` | the copies of one mirror that this node leads |
 | `appending.py` | appends what the threads deliver, and syncs it without delaying other clients |
 | `copied_partition.py` | one copy: appends, follows the source's log start, ends transactions |
 | `copy_states.py` | the states of copies, and what happens when a copy and its source differ |
 | `refresh.py` | looks for new topics; calls what copies settings, groups and access control lists |
+| `setting_rules.py`, `group_settings.py`, `cluster_differences.py` | each difference is copied or named |
+| `outgoing.py` | the other direction |
+| `verify.py`, `late_records.py` | compare both sides as a client; `checks.py` does so on a node |
 | `mirrors.py` | the mirrors of a node |
 | `commands.py` | carries out the commands; `completeness.py` finds out what the copies lack |
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
@@ -36,7 +38,15 @@ from millstream.broker.controller.mirrors import (
 )
 from millstream.broker.metadata import TOPIC_PREFIXES_MIN_LEVEL, Mirror, MirrorState, is_internal
 from millstream.broker.metadata.topic_names import topic_name_problem
-from millstream.broker.mirrors.completeness import at_risk, final_end, find_missing, not_sent, without_source
+from millstream.broker.mirrors.checks import Checks
+from millstream.broker.mirrors.completeness import (
+    at_risk,
+    final_end,
+    find_missing,
+    known_losses,
+    not_sent,
+    without_source,
+)
 from millstream.broker.mirrors.link import Link, require_same_cluster
 from millstream.broker.mirrors.mirrors import Mirrors
 from millstream.broker.mirrors.origins import FROM_HERE, find_own
@@ -76,6 +86,10 @@ NAME_LENGTH_MAX = 200
 NAMED_MAX = 5
 # How long `failover` waits to learn where the copies end. A partition without a leader does not report it.
 ENDS_WAIT_S_MAX = 5.0
+# `promote` assumes that the producers have stopped when the source has got no record for so long.
+QUIET_S = 1.0
+# How long the status waits to learn whether the source has got records after the promotion.
+BRIEFLY_S = 3.0
 
 
 async def carry_out(mirrors: Mirrors, command: bytes) -> bytes:
@@ -259,7 +273,7 @@ def _link(mirrors: Mirrors, name: str) -> Link:
 # --- the state of topics --------------------------------------------------------------------------------------------
 
 # After `promote`: did the source get more records in the meantime?
-COMPARE = "compare"
+COMPARE, COMPARE_BRIEFLY, COPY_LATE = "compare", "compare-briefly", "copy-late"
 _TARGETS = {
     "pause": MirrorState.PAUSED,
     "resume": MirrorState.MIRRORING,
@@ -270,7 +284,7 @@ _TARGETS = {
 
 
 async def _change(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
-    if command.action not in (COMPARE, *_TARGETS):
+    if command.action not in (COMPARE, COMPARE_BRIEFLY, COPY_LATE, *_TARGETS):
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"unknown action {command.action}")
     _known(mirrors, command.name)
     if command.name in mirrors.outgoing:
@@ -279,6 +293,26 @@ async def _change(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
             f"{command.name} copies topics of this cluster to another one, where they always accept writes. "
             f"`millstream mirrors delete {command.name}` ends it. A new mirror with this name goes on where it ended",
         )
+    if command.action not in _TARGETS:
+        return await _after_promotion(mirrors, command)
+    return await _change_state(mirrors, command)
+
+
+async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
+    checks, matches = _checks(mirrors, command.name), matcher(command.topics, "")
+    if command.action == COPY_LATE:
+        appended, refusals, has_more = await checks.append_late_records(matches)
+        return Outcome(refusals=refusals, appended=appended, has_more=has_more)
+    late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
+    return Outcome(messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late)
+
+
+def _checks(mirrors: Mirrors, name: str) -> Checks:
+    settings = mirrors.outgoing[name] if name in mirrors.outgoing else _link(mirrors, name).settings
+    return Checks(_known(mirrors, name), settings, mirrors.services)
+
+
+async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     matches = matcher(command.topics, "")
     not_copied: list[str] = []
     failure = None
@@ -289,8 +323,6 @@ async def _change(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
             failure = error  # it does not matter if all copies are promoted already
     [status] = await _described(mirrors, command.name)
     stopped = [topic for topic in status.topics if matches(topic.name) and topic.state == MirrorState.STOPPED.name]
-    if command.action == COMPARE:
-        return Outcome(refusals=(await find_missing(_link(mirrors, command.name), stopped)).refusals)
     topics = [topic for topic in status.topics if matches(topic.name) and topic.state != MirrorState.STOPPED.name]
     if not topics and stopped and _TARGETS[command.action] is MirrorState.STOPPING:
         # The client repeats the command if the node fails before it has answered.
@@ -319,12 +351,17 @@ async def _prepare_promotion(
 ) -> None:
     """Copy what is left besides records. `outcome` gets refusals if the copies are not complete."""
     missing = await find_missing(_link(mirrors, command.name), topics)
-    outcome.refusals = missing.refusals
-    if command.dry_run:
-        return
+    outcome.refusals, quiet_at_s = missing.refusals, time.monotonic() + QUIET_S
     if outcome.refusals:
-        if missing.has_new_partitions:
+        if missing.has_new_partitions and not command.dry_run:
             await _copy_the_rest(mirrors, command.name)
+        return
+    outcome.messages += known_losses(topics)
+    differences = await _spot_check(mirrors, command.name, topics, outcome)
+    if differences:
+        advice = f"To compare everything: millstream mirrors verify {command.name}. To write here anyway: failover"
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"{differences[0]} Nothing has changed. {advice}")
+    if command.dry_run:
         return
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
@@ -339,6 +376,24 @@ async def _prepare_promotion(
         for each in skipped
         if each.name == ALL and each.kind in without
     ]
+    if not outcome.refusals:
+        await asyncio.sleep(quiet_at_s - time.monotonic())
+        ends = (await find_missing(_link(mirrors, command.name), topics)).ends
+        growing = [
+            one for one, end in ends.items() if one not in missing.ends or end.offset != missing.ends[one].offset
+        ]
+        outcome.refusals = ["{}-{} still gets records at the source".format(*one) for one in growing]
+
+
+async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus], outcome: Outcome) -> list[str]:
+    """The differences in some records of both sides. `outcome` gets what could not be compared."""
+    try:
+        report = await _checks(mirrors, name).spot_check([topic.name for topic in topics])
+    except KafkaError as error:
+        outcome.messages.append(_doubt(Skipped("records", ALL, error.message)))
+        return []
+    outcome.messages += map(_doubt, report.unchecked[:NAMED_MAX])
+    return [f"Differs: {each.kind} {each.name}: {each.why}." for each in report.differences]
 
 
 async def _set_state(mirrors: Mirrors, command: ChangeTopics, outcome: Outcome) -> None:
@@ -348,6 +403,7 @@ async def _set_state(mirrors: Mirrors, command: ChangeTopics, outcome: Outcome) 
     refusals = await mirrors.change(SetTopicState(command.name, ids, _TARGETS[command.action]))
     outcome.refusals = [f"{name}: {why}" for name, why in sorted(refusals.items())]
     outcome.topics = [name for name in outcome.topics if name not in refusals]
+    outcome.has_changed = bool(outcome.topics and refusals)
     if _TARGETS[command.action] is MirrorState.STOPPING:
         outcome.messages += await _accept_schemas(mirrors, _known(mirrors, command.name))
 
@@ -406,6 +462,10 @@ async def _sync(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         outcome.messages += missing[:NAMED_MAX]
         if len(missing) > NAMED_MAX:
             outcome.messages.append(f"{len(missing) - NAMED_MAX} more partitions are not complete")
+        outcome.messages += known_losses(status.topics)
+        outcome.differences = await _spot_check(mirrors, command.name, copies, outcome)
+        outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
+        outcome.messages += map(_doubt, doubts)
     outcome.messages += map(_sentence, await _copy_the_rest(mirrors, command.name))
     return outcome
 
@@ -417,10 +477,13 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
     [status] = await _described(mirrors, name)
     skipped, ends = await sync_now(name, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]
-    return Outcome(
-        messages=list(map(_sentence, skipped)),
+    outcome = Outcome(
+        messages=[*map(_sentence, skipped), *known_losses(status.topics)],
         refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
     )
+    if not outcome.refusals:
+        outcome.differences = await _spot_check(mirrors, name, status.topics, outcome)
+    return outcome
 
 
 async def _copy_schemas(mirrors: Mirrors, command: CopySchemas) -> Outcome:
@@ -435,6 +498,10 @@ async def _copy_schemas(mirrors: Mirrors, command: CopySchemas) -> Outcome:
 
 def _sentence(skipped: Skipped) -> str:
     return f"Not copied: {skipped.kind} {skipped.name}: {skipped.why}."
+
+
+def _doubt(skipped: Skipped) -> str:
+    return f"Not checked: {skipped.kind} {skipped.name}: {skipped.why}."
 
 
 async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:

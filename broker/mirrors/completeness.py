@@ -15,10 +15,13 @@ from millstream.protocol.errors import KafkaError
 
 
 class Missing(NamedTuple):
-    """Why copies are not complete. `has_new_partitions`: the source has some that were not added here yet."""
+    """Why copies are not complete. `has_new_partitions`: the source has some that were not added here yet.
+
+    `ends` are those of the source."""
 
     refusals: list[str]
     has_new_partitions: bool
+    ends: Mapping[TopicPartition, FoundOffset]
 
 
 async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
@@ -44,7 +47,7 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
         for one, found in ends.items()
     )
     refusals = [why for why in whys if why]
-    return Missing(refusals, has_new_partitions=len(ends) > len(copies))
+    return Missing(refusals, has_new_partitions=len(ends) > len(copies), ends=ends)
 
 
 def why_incomplete(name: str, topic: TopicStatus | None, copy: PartitionStatus | None, *, source_end: int) -> str:
@@ -57,6 +60,18 @@ def why_incomplete(name: str, topic: TopicStatus | None, copy: PartitionStatus |
         return f"{name} has records that the source lacks, or is still being compared with it"
     missing = source_end - max(copy.end_offset, 0)
     return f"{name}: {missing} records are not copied yet" if missing else ""
+
+
+def known_losses(topics: Sequence[TopicStatus]) -> list[str]:
+    """What the copies lack for good, or may lack."""
+    found = []
+    for topic in topics:
+        for each in topic.partitions:
+            name = f"{topic.name}-{each.partition}"
+            if each.lost_records:
+                found.append(f"{name} lacks {each.lost_records} records that were deleted before they were copied.")
+            found += [f"{name}: {event.text}." for event in each.events if event.kind == "tombstones"][:1]
+    return found
 
 
 def without_source(mirror: str, error: KafkaError) -> KafkaError:

@@ -11,10 +11,9 @@ from contextlib import suppress
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import copied_topics
+from millstream.broker.client.mirrors import TABLE_TOPIC, copied_topics
 from millstream.broker.config import ConfigError
 from millstream.broker.metadata import MetadataImage, is_internal
-from millstream.broker.mirrors.outgoing_offsets import TABLE_TOPIC
 from millstream.broker.mirrors.settings import parse_settings
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
@@ -30,7 +29,7 @@ async def find_own(
     """Which of these topics came from here. All names are those of the copies. `ask` sends questions to the source."""
     if not topics:
         return frozenset()
-    copies, sent = None, _sent_topics(image, source_cluster_id)
+    copies, sent = None, sent_to(image, source_cluster_id)
     with suppress(ClientError, KafkaError):  # the ids are enough then, but exclude some other topics, too
         copies = await ask(copied_topics)
     found = set()
@@ -44,7 +43,7 @@ async def find_own(
     return frozenset(found)
 
 
-def _sent_topics(image: MetadataImage, cluster_id: str) -> set[str]:
+def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
     """The topics that mirrors of this cluster write at the other one."""
     found: set[str] = set()
     for mirror in image.mirrors.values():

@@ -13,14 +13,14 @@ from collections.abc import Callable, Mapping, Sequence
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.configs import describe_topics_configs
-from millstream.broker.client.mirrors import Skipped
+from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorState, TopicImage, is_internal
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.mirrors.acl_rules import name_missing_acls
 from millstream.broker.mirrors.cluster_differences import name_cluster_differences
 from millstream.broker.mirrors.outgoing_groups import copy_groups
-from millstream.broker.mirrors.outgoing_offsets import TABLE_TOPIC, Entry, PartitionOffsets, read_table
+from millstream.broker.mirrors.outgoing_offsets import Entry, PartitionOffsets, read_table
 from millstream.broker.mirrors.outgoing_records import BATCH_BYTES_MAX, Run
 from millstream.broker.mirrors.outgoing_rounds import Lasting, Rounds, SentPartition
 from millstream.broker.mirrors.outgoing_topics import (

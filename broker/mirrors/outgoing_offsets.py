@@ -24,11 +24,11 @@ import msgspec
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.mirrors import TABLE_TOPIC
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.mirrors.outgoing_records import Run
 from millstream.protocol.records import Record
 
-TABLE_TOPIC = "mirror-offsets.{}.internal"
 RUNS_MAX = 2000
 # How many entries a partition gets in one transaction. More have gaps between them.
 RUNS_AT_ONCE_MAX = 100

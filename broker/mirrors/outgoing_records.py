@@ -146,6 +146,16 @@ def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BA
     return result
 
 
+def batches_of(records: list[Record], batch_bytes_max: int) -> list[CopiedBatch]:
+    """A record above the limit is compressed, as it must have been to get into its log."""
+    batches: list[CopiedBatch] = []
+    _join(batches, records, None, batch_bytes_max)
+    for batch in batches:
+        if batch.size_bytes > batch_bytes_max:
+            batch.compression = Compression.GZIP
+    return batches
+
+
 def _add(batches: list[CopiedBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int) -> None:
     is_complete = header.record_count == header.last_offset_delta + 1 and header.base_offset >= start
     # With the time of the log, or a delete horizon, the timestamps are not those that the records have.
@@ -181,7 +191,7 @@ def _whole(header: BatchHeader, block: Buffer) -> CopiedBatch:
 
 
 def _join(batches: list[CopiedBatch], records: list[Record], header: BatchHeader | None, bytes_max: int) -> None:
-    """`header` is None for messages of a release before Kafka 0.11."""
+    """`header` is that of the batch that has the records, if there is one."""
     compression = Compression.NONE if header is None else header.compression
     origin = (-1, -1) if header is None else (header.partition_leader_epoch, header.crc)
     bytes_max = min(bytes_max, JOINED_BYTES_MAX)

@@ -18,10 +18,11 @@ from typing import NoReturn
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
+from millstream.broker.client.mirrors import TABLE_TOPIC
 from millstream.broker.client.offsets import EARLIEST, list_offsets
-from millstream.broker.client.transactional_producer import BatchRefused, TransactionalProducer
+from millstream.broker.client.transactional_producer import BatchRefused, TransactionalProducer, encode_records
 from millstream.broker.event_loop.background import growing_pause_s
-from millstream.broker.mirrors.outgoing_offsets import TABLE_TOPIC, Entry, PartitionOffsets, joined
+from millstream.broker.mirrors.outgoing_offsets import Entry, PartitionOffsets, joined
 from millstream.broker.mirrors.outgoing_records import (
     BATCH_BYTES_MAX,
     CommittedBatches,
@@ -34,7 +35,7 @@ from millstream.broker.mirrors.portions import GOAL_S, Portion
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import PartitionData
-from millstream.protocol.records import Record, build_batch
+from millstream.protocol.records import Record
 
 logger = logging.getLogger(__name__)
 
@@ -113,7 +114,9 @@ class Rounds:
         now_ms = time.time_ns() // 1_000_000
         for some in _in_batches(entries):
             records = [Record(index, now_ms, key, value) for index, (key, value) in enumerate(some)]
-            for error in self._producer.write({self._table_partition: partial(_encode, records)}).refused.values():
+            for error in self._producer.write(
+                {self._table_partition: partial(encode_records, records)}
+            ).refused.values():
                 raise KafkaError(error.code, f"the table of offsets, {self._table_partition[0]}: {error.message}")
         self._producer.commit()
 
@@ -311,14 +314,3 @@ def _in_batches(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
         if size_bytes >= ENTRIES_BYTES_MAX or index == len(entries) - 1:
             yield entries[start : index + 1]
             start, size_bytes = index + 1, 0
-
-
-def _encode(records: list[Record], producer_id: int, producer_epoch: int, base_sequence: int) -> tuple[bytes, int]:
-    data = build_batch(
-        records,
-        producer_id=producer_id,
-        producer_epoch=producer_epoch,
-        base_sequence=base_sequence,
-        transactional=True,
-    )
-    return data, len(records)

@@ -12,10 +12,11 @@ from collections.abc import Mapping
 from zlib import crc32
 
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import Skipped
+from millstream.broker.client.mirrors import LATE, Skipped
 from millstream.broker.controller.mirrors import TOPICS_MAX, CopyTopics, SetTopicState, SourceTopic
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.metadata import MetadataImage, MirrorState, MirrorTopic
+from millstream.broker.mirrors.checks import sync_late_records
 from millstream.broker.mirrors.copy_states import CREATED_AGAIN, DELETED, Report
 from millstream.broker.mirrors.link import Link, require_same_cluster
 from millstream.broker.mirrors.origins import FROM_HERE, find_own
@@ -111,6 +112,10 @@ class Refresher:
         except FAILURES as error:
             run.skip("failed copies", ALL, str(error))
         await copy_the_rest(run)
+        try:
+            await sync_late_records(run)
+        except FAILURES as error:
+            run.skip(LATE, ALL, f"nobody knows if there are any: {error}")
         self.skipped, self.problem = run.skipped, ""
         self.refreshed_ms = self._services.clock.now_ms()
 

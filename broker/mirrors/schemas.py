@@ -207,6 +207,25 @@ def end_import(target: Registry) -> None:
 # --- reading ------------------------------------------------------------------------------------------------------
 
 
+def missing_schemas(source: Registry, target: Registry) -> list[str]:
+    """The schemas that the target does not have with the same id and subject. Raises ClientError."""
+    known = {(subject, each["id"]): _meaning(each) for (subject, _), each in _read_schemas(target).items()}
+    return [
+        f"version {number} of {subject}"
+        for (subject, number), each in sorted(_read_schemas(source).items())
+        if known.get((subject, each["id"])) != _meaning(each)
+    ]
+
+
+def _meaning(schema: Schema) -> object:
+    """Registries format schemas in different ways."""
+    text = str(schema.get("schema", ""))
+    try:
+        return json.loads(text)
+    except ValueError:
+        return "".join(text.split())
+
+
 def _read_schemas(registry: Registry) -> dict[Version, dict[str, Any]]:
     """All schemas of all contexts. `deleted` says if a schema is soft-deleted: records can still refer to it."""
     try:

@@ -27,7 +27,7 @@ class Commands:
         return code, "".join(self._capfd.readouterr())
 
     def create(self, *options: str, topics: str = "") -> None:
-        quick = [f"--set={name}={value}" for name, value in QUICK.items()]
+        quick = [f"--set={name}={value}" for name, value in QUICK.items() if name not in str(options)]
         code, said = self.run("create", "--topics", topics or f"{self.name}.*", *quick, *options)
         assert not code, said
 

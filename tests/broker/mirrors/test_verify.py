@@ -1,0 +1,239 @@
+"""`mirrors verify` finds what is planted, and `sync`, `promote` and `status` do not say that all is well then."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from support.mirrors import connected, until
+from support.mirrors.commands import Commands, alter, values
+from support.mirrors.proxy import proxied_node
+from support.processes.broker_process import BrokerProcess
+from support.processes.confluent import create_topic, deliver, producer
+
+from millstream.broker.cli.app import run
+from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.client.records import delete_records
+from millstream.protocol import ApiKey
+from millstream.protocol.records import build_batch, iterate_batches, read_records
+
+pytestmark = pytest.mark.slow
+SETTINGS = {
+    "transaction.state.log.num.partitions": "1",
+    "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+DIFFERS = 3
+RECORDS = [{"key": b"%d" % n, "value": b"value %d" % n, "headers": [("number", b"%d" % n)]} for n in range(300)]
+
+
+@pytest.fixture(scope="module")
+def here(tmp_path_factory):
+    with BrokerProcess(tmp_path_factory.mktemp("here"), SETTINGS) as node:
+        yield node.bootstrap
+
+
+@pytest.fixture(scope="module")
+def proxy(tmp_path_factory):
+    with proxied_node(tmp_path_factory.mktemp("other"), SETTINGS) as started:
+        yield started
+
+
+@pytest.fixture
+def other(proxy):
+    yield proxy
+    proxy.changes.clear()
+
+
+@pytest.fixture
+def mirror(request, here, capfd):
+    """Its name is that of the test's topic and group. It refreshes only once, so that it mends nothing."""
+    name = "".join(filter(str.isalnum, request.node.name.removeprefix("test_")))
+    commands = Commands(name[:15] + name[-15:], here, capfd)
+    rarely = ["--set", "mirror.metadata.refresh.interval.ms=3600000", "--set", f"groups.include={commands.name}"]
+    commands.begin = lambda *options: commands.create(*options, *rarely, "--set", f"acls.include=topic;{commands.name}")
+    yield commands
+    commands.run("failover")
+    assert not commands.run("delete")[0]
+
+
+def with_changed_records(change):
+    """A change for Fetch. `change` gets the records of a batch, and returns others."""
+
+    def answer(_, ask):
+        response = ask()
+        for data in [each for topic in response.responses for each in topic.partitions]:
+            stored, data.records = bytes(data.records or b""), b""
+            for position, header in iterate_batches(stored):
+                records = read_records(stored, position, header, decompressed_bytes_max=1 << 20)
+                if header.is_control or not (records[0].value or b"").startswith(b"value"):
+                    data.records += stored[position : position + header.size_bytes]
+                else:
+                    data.records += build_batch(
+                        change(records),
+                        base_offset=header.base_offset,
+                        last_offset=header.last_offset,
+                        partition_leader_epoch=header.partition_leader_epoch,
+                    )
+        return response
+
+    return answer
+
+
+def spoil(records):
+    for record in records:
+        record.headers = [] if record.key == b"150" else record.headers
+    return [record for record in records if record.key != b"160"]
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_copy_with_a_changed_and_a_missing_record(policy, mirror, other):
+    create_topic(other.direct, mirror.name, configs={"cleanup.policy": policy})
+    deliver(producer(other.direct, linger_ms=100), mirror.name, RECORDS)
+    other.changes[ApiKey.FETCH] = with_changed_records(spoil)
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    assert mirror.run("verify") == (
+        0,
+        "Compared 299 records in 1 partition, and the offsets of 0 groups. Both sides are equal.\n",
+    )
+    other.changes.clear()
+
+    code, said = mirror.run("verify")
+
+    assert code == DIFFERS
+    assert "1 records differ, the first at offset 150" in said
+    missing = (
+        "the copy lacks 1 records, the first at offset 160" if policy == "delete" else "One of them is at offset 160"
+    )
+    assert missing in said
+    assert mirror.run("verify", "--sample", "200")[0] == DIFFERS
+
+
+def test_target_with_a_changed_and_deleted_records(mirror, here, other):
+    deliver(producer(here, linger_ms=100), mirror.name, RECORDS)
+    mirror.begin("--to", other.bootstrap)
+    mirror.wait_until_synced()
+    assert mirror.run("verify")[0] == 0
+
+    other.changes[ApiKey.FETCH] = with_changed_records(spoil)
+    with connected(other.direct) as client:
+        delete_records(client, {(mirror.name, 0): 5})
+    code, said = mirror.run("verify", "--json")
+
+    assert code == DIFFERS
+    assert [each["why"] for each in json.JSONDecoder().raw_decode(said)[0]["differences"]] == [
+        "the copy lacks 6 records, the first at offset 0 of the source",
+        "1 records differ, the first at offset 150 of the source",
+    ]
+    assert mirror.run("sync")[0] == DIFFERS
+
+
+def test_target_may_delete_expired_records_before_the_source(mirror, here, other):
+    deliver(producer(here), mirror.name, [{"value": b"expired", "timestamp": 1000}, {"value": b"new"}])
+    mirror.begin("--to", other.bootstrap)
+    mirror.wait_until_synced()
+    with connected(other.direct) as client:
+        delete_records(client, {(mirror.name, 0): 1})
+    assert mirror.run("sync")[0] == mirror.run("verify")[0] == 0
+
+
+def test_promotion_is_refused_when_the_copy_lacks_its_first_records(mirror, other):
+    deliver(producer(other.direct, linger_ms=100), mirror.name, RECORDS)
+    other.changes[ApiKey.FETCH] = with_changed_records(lambda records: [each for each in records if each.key != b"3"])
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    other.changes.clear()
+
+    assert mirror.run("sync")[0] == DIFFERS
+    code, said = mirror.run("promote")
+
+    assert (code, "the copy lacks 1 records, the first at offset 3" in said) == (1, True)
+    assert set(mirror.states().values()) == {"MIRRORING"}
+
+
+@pytest.mark.parametrize("direction", ["--from", "--to"])
+def test_settings_offsets_and_permissions(direction, mirror, here, other):
+    name, (source, target) = mirror.name, (other.direct, here) if direction == "--from" else (here, other.direct)
+    deliver(producer(source), name, RECORDS[:10])
+    with connected(source) as client:
+        commit_offsets(client, name, {(name, 0): 4})
+    mirror.begin(direction, other.bootstrap)
+    until(lambda: "Everything is copied" in mirror.run("sync")[1])
+    assert mirror.run("verify")[0] == 0
+
+    alter(target, "topic", name, "retention.ms=99999999", "message.timestamp.type=LogAppendTime")
+    alter(source, "group", name, "consumer.session.timeout.ms=50000")
+    assert not run(["acls", "create", "--allow", "User:bob", "--operation", "read", "--topic", name, "-b", source])
+    with connected(target) as client:
+        commit_offsets(client, name, {(name, 0): 6})
+    code, said = mirror.run("verify")
+
+    assert code == DIFFERS
+    assert [line.partition(" at the")[0] for line in said.splitlines()[:5]] == [
+        f"Differs: setting retention.ms of {name}: it is 604800000",
+        f"Differs: group setting consumer.session.timeout.ms of {name}: it is 50000",
+        f"Differs: offset {name} in {name}-0: it must be 4",
+        f"Differs: acl User:bob on topic {name}: the cluster of the copy lacks it. To add it: millstream acls create.",
+        f"Differs on purpose: setting message.timestamp.type of {name}: it is CreateTime",
+    ]
+
+
+def test_late_records_are_named_and_appended_once(mirror, here, other):
+    name = mirror.name
+    create_topic(other.direct, name, 2)
+    committing, aborting = (producer(other.direct, transactional_id=f"{name}{number}") for number in range(2))
+    for writer, value in ((committing, b"commits late"), (aborting, b"aborts late")):
+        writer.init_transactions()
+        writer.begin_transaction()
+        deliver(writer, name, [{"value": value, "partition": 1}])
+    deliver(producer(other.direct), name, [{"value": b"in time", "partition": index} for index in range(2)])
+    mirror.begin("--from", other.bootstrap)
+    code, said = mirror.run("promote")
+    assert (code, "a transaction is open at the source" in said) == (0, True)
+
+    aborting.abort_transaction()
+    committing.commit_transaction()
+    deliver(producer(other.direct), name, [{"value": b"late", "partition": 0}] * 74)
+    until(lambda: len(values(other.direct, name, 1)) == 2)
+
+    for command, expected in (("sync", DIFFERS), ("status", 0), ("verify", DIFFERS), ("promote", DIFFERS)):
+        code, said = mirror.run(command)
+        assert code == expected
+        assert f"{name}-0: only the source has 74 records, from offset 1 on" in said
+        assert f"{name}-1: only the source has 1 records, from offset 0 on" in said
+        assert "is copied." not in said and "mirrors delete" not in said
+    assert mirror.run("copy-late") == (0, "Appended 75 records.\n")
+    assert mirror.run("copy-late") == (0, "Appended 0 records.\n")
+    assert values(here, name, 0) == [b"in time", *[b"late"] * 74]
+    assert values(here, name, 1) == [b"in time", b"commits late"]
+    assert mirror.run("verify")[0] == mirror.run("sync")[0] == 0
+
+
+def test_records_of_the_way_back_are_not_late(mirror, here, other, capfd):
+    deliver(producer(other.direct), mirror.name, RECORDS[:3])
+    mirror.begin("--from", other.bootstrap)
+    assert not mirror.run("promote")[0]
+    deliver(producer(here), mirror.name, RECORDS[3:6])
+    back = Commands("back", here, capfd)
+    back.create("--to", other.bootstrap, "--set=acls.include=none", "--set=groups.include=none", topics=mirror.name)
+    back.wait_until_synced()
+
+    assert back.run("verify")[0] == mirror.run("verify")[0] == 0
+    assert not back.run("delete")[0]
+    deliver(producer(other.direct), mirror.name, [{"value": b"late"}])
+    assert mirror.run("copy-late") == (0, "Appended 1 record.\n")
+
+
+def test_promotion_changes_nothing_while_a_producer_runs(mirror, other):
+    """It writes when the records were complete, while the offsets of groups are copied."""
+    writer = producer(other.direct, linger_ms=0)
+    deliver(writer, mirror.name, RECORDS[:1])
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    other.changes[ApiKey.LIST_GROUPS] = lambda _, ask: deliver(writer, mirror.name, RECORDS[:1]) and ask()
+
+    code, said = mirror.run("promote", "--wait", "0")
+
+    assert (code, f"{mirror.name}-0 still gets records at the source" in said) == (1, True)
+    assert set(mirror.states().values()) == {"MIRRORING"}
