@@ -11,7 +11,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import check
 from millstream.broker.mirrors.remarks import Skip, name_first
-from millstream.broker.mirrors.setting_rules import Configs, differences
+from millstream.broker.mirrors.setting_rules import Configs, Difference, differences
 from millstream.broker.mirrors.settings import CLIENT_ID
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
@@ -56,9 +56,17 @@ def name_broker_differences(skip: Skip, source: Configs, target: Configs) -> Non
     """Only values that somebody has chosen count, not the defaults of two releases."""
     for each in differences(source, target):
         origins = {side[each.setting].config_source for side in (source, target) if each.setting in side}
-        is_shown = bool(source) and bool(target) and each.source is not None
-        if is_shown and origins != {ConfigSource.DEFAULT} and FOR_CLIENTS.fullmatch(each.setting):
+        is_chosen = bool(target) and each.source is not None and origins != {ConfigSource.DEFAULT}
+        if is_chosen and FOR_CLIENTS.fullmatch(each.setting) and not _allows_more(each):
             skip("broker setting", each.setting, each.text)
+
+
+def _allows_more(difference: Difference) -> bool:
+    """Whether it is a limit, and everything that the source allows is within that of the copy."""
+    setting, source, copy = difference
+    if setting == "num.partitions" or not (source and source.isdecimal() and copy and copy.isdecimal()):
+        return False
+    return int(copy) < int(source) if ".min." in setting else int(copy) > int(source)
 
 
 def _broker_settings(client: Client) -> Configs:

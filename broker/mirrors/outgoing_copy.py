@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
@@ -32,7 +33,7 @@ from millstream.broker.mirrors.outgoing_topics import (
 )
 from millstream.broker.mirrors.remarks import Skip
 from millstream.broker.mirrors.setting_rules import POLICY, Configs
-from millstream.broker.mirrors.settings import MirrorSettings
+from millstream.broker.mirrors.settings import PREFIX, MirrorSettings
 from millstream.broker.mirrors.sync_schemas import send_schemas
 from millstream.protocol import KafkaError
 
@@ -182,7 +183,11 @@ class OutgoingCopy:
                 self.partitions[one] = SentPartition(offsets, offsets.next_offset, offsets.leader_epoch, checksum)
         missing = [one for one in new if one not in known]
         firsts = list_offsets(self._own, missing, EARLIEST)
-        for one, both_have in find_starts(self._own, self._target, missing, skip, self._at_target).items():
+
+        def was_removed(log: Log, offset: int) -> bool:
+            return offset < self._copied_end(topic, log.partition[1]) and (not can_compare or offset < log.start())
+
+        for one, both_have in find_starts(self._own, self._target, missing, skip, self._at_target, was_removed).items():
             key = (name, topic_id, one[1])
             offsets = self._table[key] = PartitionOffsets(key, {})
             self.partitions[one] = SentPartition(offsets, both_have or firsts[one].offset)
@@ -193,6 +198,17 @@ class OutgoingCopy:
             if one in self.partitions and one in self._former:
                 sent, former = self.partitions[one], self._former[one]
                 sent.complete_s, sent.advanced_s, sent.end = former.complete_s, former.advanced_s, former.end
+
+    def _copied_end(self, topic: TopicImage, index: int) -> int:
+        """Up to which offset a mirror has copied the partition from the target. Negative if none says so."""
+        image = self._image()
+        copy, mirror = image.mirror_topics.get(topic.topic_id), image.mirrors.get(self._name)
+        if copy is None or mirror is None or copy.mirror not in image.mirrors:
+            return -1
+        origin = image.mirrors[copy.mirror]
+        has_prefix = any(each.settings.get(PREFIX) for each in (origin, mirror))
+        is_from_target = origin.source_cluster_id == mirror.source_cluster_id and not has_prefix
+        return copy.partition(index).end_offset if is_from_target else -1
 
     def _led(self, partitions: Sequence[TopicPartition], skip: Skip) -> list[TopicPartition]:
         """Those that are not copied yet, and have a leader on both sides. Others would delay all until a timeout."""

@@ -146,11 +146,13 @@ def find_starts(
     target: Client,
     partitions: Sequence[TopicPartition],
     skip: Skip,
-    at_target: Callable[[TopicPartition], TopicPartition] = lambda partition: partition,
+    at_target: Callable[[TopicPartition], TopicPartition],
+    was_removed: Callable[[Log, int], bool],
 ) -> dict[TopicPartition, int]:
     """For partitions that were never copied: how many offsets both sides have already, usually 0.
 
-    `at_target` gives the name of a partition there.
+    `at_target` gives the name of a partition there. `was_removed`: whether the record at this offset came from the
+    target, and may have expired or been compacted here since.
 
     There are some if the target is the cluster from which these topics came. Partitions with other records there are
     left out, and reported."""
@@ -167,7 +169,7 @@ def find_starts(
             skip("partition", str(theirs), "a transaction is open at the target. The copy begins when it has ended")
         elif (last := theirs.last_record(start, end)) is None:
             found[one] = 0  # a failure has ended the first transaction of this mirror
-        elif last == ours.record_at(last.offset):
+        elif last == (own_last := ours.record_at(last.offset)) or (own_last is None and was_removed(ours, last.offset)):
             # Each side has ended the transactions that were open at the promotion, with markers of its own.
             found[one] = last.offset + 1
         else:

@@ -268,7 +268,8 @@ class Verifier:
             if translated is None:
                 return  # the partition has no records, or they are named as missing
             wanted = translated
-        found = ours.get(copy.partition)
+        # Later offsets of the source belong to late records, or to those of the way back.
+        found, wanted = ours.get(copy.partition), min(wanted, self._promoted.get(copy.partition, wanted))
         if found == wanted or (found is not None and found > wanted and copy.partition[0] in self._promoted_topics):
             return
         if found is not None and _lead_to_same_record(copy, *sorted((found, wanted))):

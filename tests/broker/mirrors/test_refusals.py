@@ -15,6 +15,7 @@ from support.processes.confluent import create_topic, deliver, producer
 
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.records import delete_records
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
@@ -268,4 +269,18 @@ def test_way_back_is_open_after_a_transaction_that_was_open_at_the_promotion(mir
     back = Commands("back", here, capfd)
     back.create("--to", other.bootstrap, topics=mirror.name)
     until(lambda: values(other.direct, mirror.name) == [b"committed", b"new"])
+    assert not back.run("delete")[0]
+
+
+def test_late_way_back_is_open_when_the_copied_records_have_expired_here(mirror, here, other, capfd):
+    write(other.direct, mirror.name, [b"old"])
+    mirror.create("--from", other.bootstrap)
+    assert not mirror.run("promote")[0]
+    with connected(here) as client:
+        delete_records(client, {(mirror.name, 0): 2})
+    write(here, mirror.name, [b"new"])
+
+    back = Commands("late-back", here, capfd)
+    back.create("--to", other.bootstrap, topics=mirror.name)
+    until(lambda: values(other.direct, mirror.name) == [b"old", b"new"])
     assert not back.run("delete")[0]

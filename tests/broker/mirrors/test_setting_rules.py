@@ -80,6 +80,14 @@ def test_each_setting_of_brokers_is_inherited_or_named_or_only_concerns_the_clus
     assert [name for name in named if INNER.fullmatch(name)] == []
 
 
+def test_limits_of_brokers_are_named_only_if_the_copy_allows_less():
+    names, named = ("group.min.session.timeout.ms", "group.max.session.timeout.ms"), []
+    low, high = (described(dict.fromkeys(names, value), ConfigSource.STATIC_BROKER) for value in ("1", "2"))
+    for sides in ((low, high), (high, low)):
+        name_broker_differences(lambda _, name, why: named.append(name), *sides)
+    assert named == list(names)
+
+
 def test_other_spellings_are_no_difference():
     ours = described({"a": "5.0E-4", "b": "compact,delete", "c": "true", "d": "9223372036854775807"})
     theirs = described({"a": "0.0005", "b": "delete, compact", "c": "TRUE", "d": "9223372036854775806"})

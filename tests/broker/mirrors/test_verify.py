@@ -215,8 +215,12 @@ def test_records_of_the_way_back_are_not_late(mirror, here, other, capfd):
     mirror.begin("--from", other.bootstrap)
     assert not mirror.run("promote")[0]
     deliver(producer(here), mirror.name, RECORDS[3:6])
+    with connected(here) as client:
+        commit_offsets(client, mirror.name, {(mirror.name, 0): 7})
     back = Commands("back", here, capfd)
-    back.create("--to", other.bootstrap, "--set=acls.include=none", "--set=groups.include=none", topics=mirror.name)
+    back.create(
+        "--to", other.bootstrap, "--set=acls.include=none", f"--set=groups.include={mirror.name}", topics=mirror.name
+    )
     back.wait_until_synced()
 
     assert back.run("verify")[0] == mirror.run("verify")[0] == 0
