@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
 from millstream.broker.metadata import (
@@ -63,6 +64,7 @@ class DelegationTokenManager:
             raise KafkaError(ErrorCode.POLICY_VIOLATION, f"{requester} has {TOKENS_PER_USER_MAX} tokens already")
         longest_ms = config.delegation_token_max_lifetime_ms
         max_ms = now_ms + (min(max_lifetime_ms, longest_ms) if max_lifetime_ms > 0 else longest_ms)
+        max_ms = min(max_ms, LONG_MAX)
         token = DelegationToken(
             token_id=base64.urlsafe_b64encode(new_uuid()).decode().rstrip("="),
             owner=owner,
@@ -83,7 +85,7 @@ class DelegationTokenManager:
         return await self._extend(token, min(token.max_ms, now_ms + period_ms))
 
     async def expire(self, principal: str, token_password: bytes, period_ms: int) -> int:
-        """Returns the new time of expiry. A negative period removes the token at once."""
+        """Returns the new time of expiry. A negative period removes the token at once, also an expired one."""
         token, now_ms = self._find(principal, token_password), self._clock.now_ms()
         if period_ms < 0:
             await self._commit([RemoveDelegationTokenRecord(token.token_id)])
@@ -108,11 +110,11 @@ class DelegationTokenManager:
             raise KafkaError(ErrorCode.DELEGATION_TOKEN_NOT_FOUND)
         if principal != token.owner and principal not in token.renewers:
             raise KafkaError(ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH)
-        if min(token.expires_ms, token.max_ms) < self._clock.now_ms():
-            raise KafkaError(ErrorCode.DELEGATION_TOKEN_EXPIRED)
         return token
 
     async def _extend(self, token: DelegationToken, expires_ms: int) -> int:
+        if min(token.expires_ms, token.max_ms) < self._clock.now_ms():
+            raise KafkaError(ErrorCode.DELEGATION_TOKEN_EXPIRED)
         await self._commit([token_record(replace(token, expires_ms=expires_ms))])
         return expires_ms
 

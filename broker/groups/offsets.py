@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Set
 
+from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.coordination import Reply, TransactionalProducer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.group import Group
@@ -149,7 +150,7 @@ def _commit(
             if isinstance(partition, OffsetCommitRequestPartition) and partition.commit_timestamp != _UNSET:
                 value.commit_timestamp = partition.commit_timestamp  # only v1 requests can contain one
             if isinstance(request, OffsetCommitRequest) and request.retention_time_ms != _UNSET:
-                value.expire_timestamp = decision.now_ms + request.retention_time_ms
+                value.expire_timestamp = min(decision.now_ms + request.retention_time_ms, LONG_MAX)
             decision.records.append(OffsetRecord(request.group_id, topic.name, index, value))
             codes[topic.name, index] = ErrorCode.NONE
     return codes

@@ -14,6 +14,7 @@ from typing import Any
 
 import msgspec
 
+from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.metadata import records as kinds
 from millstream.broker.metadata.image import (
     BrokerRegistration,
@@ -229,8 +230,9 @@ class MetadataDelta:
             requester=record.requester,
             renewers=tuple(record.renewers),
             issued_ms=record.issued_ms,
-            expires_ms=record.expires_ms,
-            max_ms=record.max_ms,
+            # Older versions stored later times than a response can hold.
+            expires_ms=min(record.expires_ms, LONG_MAX),
+            max_ms=min(record.max_ms, LONG_MAX),
         )
         self._delegation_tokens = {**self._delegation_tokens, record.token_id: token}
 

@@ -21,6 +21,9 @@ from millstream.broker.security import (
 P = ParamSpec("P")
 T = TypeVar("T")
 
+# A hundred years. Java's clients convert the time to nanoseconds, and fail if these overflow.
+SESSION_MS_MAX = 100 * 365 * 24 * 3_600_000
+
 
 @dataclass(frozen=True, slots=True)
 class LoginRules:
@@ -35,7 +38,8 @@ class LoginRules:
 
     def session_ms(self, exchange: ServerExchange) -> int:
         """How long the login of a complete exchange is valid. 0 means without limit."""
-        return min([limit for limit in (self.session_ms_max, exchange.session_ms_max) if limit], default=0)
+        limits = [limit for limit in (self.session_ms_max, exchange.session_ms_max) if limit]
+        return min(*limits, SESSION_MS_MAX) if limits else 0
 
 
 def identify(session: Session, exchange: ServerExchange) -> None:

@@ -11,6 +11,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.controller import DelegationTokenManager
 from millstream.broker.controller.delegation_tokens import RENEWERS_LENGTH_MAX
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL, FeatureLevelRecord
+from millstream.broker.metadata.records import DelegationTokenRecord
 from millstream.broker.security import DelegationToken, token_hmac
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -110,3 +111,23 @@ def test_user_without_permissions_cannot_fill_the_metadata_with_tokens(
         world.create("x" * RENEWERS_LENGTH_MAX, "y", requester=BOB)
     assert {too_many.value.code, too_long.value.code} == {ErrorCode.POLICY_VIOLATION}
     world.create(requester=BOB)
+
+
+def test_owner_can_remove_an_expired_token_but_not_give_it_more_time(world: World) -> None:
+    token = world.create(max_lifetime_ms=1000)
+    world.time_ms += 1001
+    with pytest.raises(KafkaError) as refused:
+        world.expire(token, period_ms=1)
+    assert refused.value.code is ErrorCode.DELEGATION_TOKEN_EXPIRED
+
+    world.expire(token)
+
+    assert not world.node.image.delegation_tokens
+
+
+def test_stored_times_beyond_the_protocol_are_read_as_the_latest_possible(world: World) -> None:
+    world.node.propose(DelegationTokenRecord("old", ALICE, ALICE, [], 1, 2**63 + 1, 2**63 + 1))
+
+    token = world.node.image.delegation_tokens["old"]
+
+    assert token.expires_ms == token.max_ms == 2**63 - 1

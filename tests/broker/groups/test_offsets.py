@@ -220,3 +220,11 @@ def test_offset_delete_fails_when_the_group_is_unknown_or_of_another_type(world:
     assert delete(world, 0, group="nobody").error_code == ErrorCode.GROUP_ID_NOT_FOUND
     world.stable_group(1, group="workers", protocol_type="connect")
     assert delete(world, 0, group="workers").error_code == ErrorCode.NON_EMPTY_GROUP
+
+
+def test_offset_can_be_kept_for_ever(world: GroupWorld) -> None:
+    assert world.commit(5, retention_ms=2**63 - 1, version=4).error is ErrorCode.NONE
+
+    world.reload()
+
+    assert set(world.committed().values()) == {5}

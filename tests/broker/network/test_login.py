@@ -478,3 +478,10 @@ def test_number_of_requests_before_login_is_limited(caplog: pytest.LogCaptureFix
 
     scenario(steps)
     assert "more than 20 requests before login" in caplog.text
+
+
+def test_lifetime_of_a_login_fits_into_the_nanoseconds_of_java() -> None:
+    rules = LoginRules({}, request_bytes_max=1, failure_delay_ms=0, session_ms_max=2**63 - 1)
+    exchange = ScramServer(SCRAM, lambda user: None, nonce="server", secret=b"")
+
+    assert 0 < rules.session_ms(exchange) * 1_000_000 < 2**62
