@@ -62,7 +62,7 @@ from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, 
 
 SNAPSHOT = f"{METADATA}/snapshot"
 SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, RESERVE_FILE}
-SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned")
+SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
 
 # The node may first have to finish the compaction of a large partition.
 PAUSE_WAIT_S = 600.0

@@ -8,12 +8,14 @@ from typing import Protocol, TypeVar
 
 from millstream.broker.coordination.decision import NO_TRANSACTION, TransactionalProducer
 from millstream.broker.event_loop.slices import Steps
+from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
     Compression,
     ControlType,
     Record,
     build_batch,
     iterate_batches,
+    iterate_checked_batches,
     read_control_type,
     read_records,
 )
@@ -21,6 +23,8 @@ from millstream.protocol.records import (
 logger = logging.getLogger(__name__)
 
 LOAD_BYTES_MAX = 1024 * 1024
+# How many checksums of batches one step verifies.
+VERIFIED_AT_ONCE = 100
 # Coordinators write batches below the topic's max.message.bytes, which is far below this limit.
 DECOMPRESSED_BYTES_MAX = 128 * 1024 * 1024
 # Size of the batches of a decision that may be split. Far below max.message.bytes.
@@ -48,6 +52,7 @@ class LoadableLog(Protocol):
     def log_end_offset(self) -> int: ...
 
     def read(self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool) -> Records: ...
+    def suspect(self, offset: int) -> None: ...
 
 
 def load(log: LoadableLog, end_offset: int, target: ReplayTarget) -> Steps[int]:
@@ -57,11 +62,23 @@ def load(log: LoadableLog, end_offset: int, target: ReplayTarget) -> Steps[int]:
     while offset < end_offset:
         chunk = log.read(offset, max_bytes=LOAD_BYTES_MAX, max_offset=end_offset, at_least_one_batch=True).records
         assert len(chunk), f"the log has a gap: no batch at offset {offset}, but its end offset is {end_offset}"
+        yield from _verify(log, chunk, offset)
         next_offset, replayed = yield from replay_batches(chunk, offset, target)
         assert next_offset > offset, f"the batch at offset {offset} ends at offset {next_offset}"
         offset = next_offset
         count += replayed
     return count
+
+
+def _verify(log: LoadableLog, chunk: bytes | memoryview, offset: int) -> Steps[None]:
+    """A damaged batch must not become state. The load fails, and succeeds after the repair."""
+    try:
+        for count, _ in enumerate(iterate_checked_batches(memoryview(chunk)), 1):
+            if count % VERIFIED_AT_ONCE == 0:
+                yield
+    except KafkaError:
+        log.suspect(offset)
+        raise
 
 
 def replay_batches(chunk: bytes | memoryview, offset: int, target: ReplayTarget) -> Steps[tuple[int, int]]:

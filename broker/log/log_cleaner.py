@@ -43,6 +43,8 @@ class LogCleaner:
         # Up to where a log was to be compacted, if the memory was used up before.
         self._unfinished: dict[PartitionLog, int] = {}
         self._running: Compaction | None = None
+        # The log whose segments a repair replaces. It uses the same file names as a compaction.
+        self.repairing: PartitionLog | None = None
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
         """Returns the log with the largest share of uncompacted bytes among those that are due."""
@@ -76,7 +78,8 @@ class LogCleaner:
             for log in self._logs.logs.values()
             # The active segment is never compacted, so a log needs at least two segments.
             if log.config.compact and len(log.segments) >= 2 and not log.failure and log not in self._uncleanable
-            if not log.segments.damaged and (log not in self._failed_ms or self._may_retry(log, now_ms))
+            if log is not self.repairing and not log.segments.damaged
+            if log not in self._failed_ms or self._may_retry(log, now_ms)
         ]
 
     def _may_retry(self, log: PartitionLog, now_ms: int) -> bool:

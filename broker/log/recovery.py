@@ -130,6 +130,7 @@ def open_log(
         # write.
         created_files = [f"{directory}/{METADATA_FILE}"]
         verified, has_changed = tail.verified, tail.has_changed
+        marked |= tail.damaged
     log = PartitionLog(
         log_disk,
         identity,

@@ -21,6 +21,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from operator import itemgetter
+from struct import Struct
 from typing import Protocol
 
 from millstream.broker.event_loop.background import in_worker
@@ -32,7 +33,7 @@ from millstream.broker.log.reading import ReadResult
 from millstream.broker.log.segment import Damage, Segment
 from millstream.checksum import crc32c
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, iterate_batches, peek_batch_header
+from millstream.protocol.records import LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE, BatchHeader, peek_batch_header
 from millstream.wal import CorruptionError, StorageError
 
 # The limits of one step. It holds the interpreter's lock for less than a millisecond.
@@ -46,6 +47,8 @@ DOUBTED_MAX = 4
 
 MAGIC_POSITION = 16
 CHECKED_FROM = 21
+
+_unpack_unchecked = Struct(">qii7xi").unpack_from  # base offset, length, leader epoch, last offset delta
 
 
 class CheckedLog(Protocol):
@@ -302,12 +305,13 @@ def is_truncated(segment: Segment, end_offset: int) -> bool:
 
 
 async def check_segment(
-    log: CheckedLog, segment: Segment, after_step: Callable[[], Awaitable[None]] | None = None
+    log: CheckedLog, segment: Segment, after_step: Callable[[int], Awaitable[None]] | None = None
 ) -> bool:
     """Check what is written to a segment, on a worker thread, and let the log record the result in `segment.damage`.
 
+    `after_step` gets the number of bytes that a step has checked.
     Returns False if the segment was truncated, replaced or deleted in the meantime. Raises StorageError."""
-    truncations = log.segments.truncations
+    truncations, known = log.segments.truncations, segment.damage
 
     def is_current() -> bool:
         return not log.disk.is_closed and log.segments.truncations == truncations and log.segments.has(segment)
@@ -317,14 +321,16 @@ async def check_segment(
     check = SegmentCheck(ExpectedSegment.of(log, segment))
     with closing(Disk(log.disk.filesystem, 1)) as disk:
         while not check.is_done and is_current():
+            position = check.position
             try:
                 await in_worker(check.step, disk)
             except StorageError:
                 if is_current():
                     raise
             if after_step is not None:
-                await after_step()
-    if is_current():
+                await after_step(check.position - position)
+    # Otherwise, a faster check has read these bytes later than this one.
+    if is_current() and segment.damage == known:
         log.record_damage(segment, check.damage)
     return is_current()
 
@@ -332,20 +338,23 @@ async def check_segment(
 def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
     """Whether one of the batches that were just read from `offset` has a wrong leader epoch or base offset.
 
-    A replica that copies them cannot notice that by their checksums. Raises StorageError and KafkaError."""
+    A replica that copies them cannot notice that by their checksums. Raises StorageError."""
     if not read.records:
         return _is_damaged_at(log, offset)  # the next batch may be too far ahead
     doubted: list[int] = []
     epochs, next_offset, gap_offset = log.leader_epochs, offset, -1
     epoch = epochs.epoch_of(offset)
     has_one_epoch = epoch == epochs.epoch_of(read.end_offset - 1)
-    for _, header in iterate_batches(read.records):
-        if header.partition_leader_epoch != (epoch if has_one_epoch else epochs.epoch_of(header.last_offset)):
+    position, records = 0, read.records
+    while position < len(records):  # hot: runs for every batch that a follower copies while it catches up
+        base_offset, length, stored_epoch, last_offset_delta = _unpack_unchecked(records, position)
+        if stored_epoch != (epoch if has_one_epoch else epochs.epoch_of(base_offset + last_offset_delta)):
             doubted.append(next_offset)
-        gap_offset = next_offset if header.base_offset > next_offset else -1
+        gap_offset = next_offset if base_offset > next_offset else -1
         if gap_offset == offset:
             doubted.append(offset)  # the search for the offset passes over a batch that is too far back
-        next_offset = header.next_offset
+        next_offset = base_offset + last_offset_delta + 1
+        position += LOG_OVERHEAD + length
     # A read ends before a batch that overlaps the one before it. So only the last one can be too far ahead.
     doubted[DOUBTED_MAX:] = [gap_offset] if gap_offset >= 0 else []
     return any(_is_damaged_at(log, each) for each in doubted)

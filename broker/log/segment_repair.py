@@ -165,6 +165,10 @@ class DamageFilling:
         is_recognized = self.damage.position < self.damage.end_position == self._position
         return is_recognized or self.next_offset >= self.damage.end_offset
 
+    def skip_to(self, offset: int) -> None:
+        """Give up the records before `offset`."""
+        self.next_offset, self._position = max(offset, self.next_offset + 1), None
+
     def take(self, records: Buffer, *, accepts_gaps: bool = False) -> bool:
         """Append those of these intact batches that belong here. Returns False at one that cannot follow.
 

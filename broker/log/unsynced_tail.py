@@ -1,7 +1,8 @@
 """The part of a log above its recovery point, which a crash may have left incomplete.
 
 Every batch there is verified (checksum and increasing offsets). The log ends before the first invalid batch. The rest
-is truncated, and the journal restores the acknowledged part of it.
+is truncated, and the journal restores the acknowledged part of it. But the journal does not have the records of large
+appends. If only the checksum of such a batch is wrong, it stays in the log as a damage, for a repair.
 
 With `flush=os` and `flush=interval`, the journal may lack acknowledged records. Valid batches after an invalid one or a
 gap are then set aside after a power failure. After the crash of a process, nothing explains the gap, so the partition
@@ -13,6 +14,7 @@ from __future__ import annotations
 import logging
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
 from enum import Enum, auto
 
 from millstream.broker.log.disk import Disk, LogDisk
@@ -129,6 +131,8 @@ class UnsyncedTail:
         self.verified = VerifiedBatches(recovery_point)
         self.end_offset = max(recovery_point, segments[first].base_offset)
         self.has_changed = False
+        # The base offsets of the segments with damaged batches.
+        self.damaged: set[int] = set()
         self._disk = disk
         self._identity = identity
         self._index_interval_bytes = config.index_interval_bytes
@@ -143,7 +147,7 @@ class UnsyncedTail:
         self._producers.load(self.segments, self.end_offset)
         self.segments.active_changed()
         self.segments.directory_changed()
-        invalid_bytes = self._verify_active()
+        invalid_bytes = self._verify_active(synced_end_offset)
         for index, segment in enumerate(self._later):
             if invalid_bytes or segment.base_offset != self.end_offset:
                 self._check_synced(synced_end_offset)
@@ -151,7 +155,7 @@ class UnsyncedTail:
                 break
             self.segments.active.seal()
             self.segments.add(segment)
-            invalid_bytes = self._verify_active()
+            invalid_bytes = self._verify_active(synced_end_offset)
         self._check_synced(synced_end_offset)
         if invalid_bytes:
             if later_segments is not LaterSegments.REMOVE:
@@ -165,14 +169,14 @@ class UnsyncedTail:
             path = self.segments.active.log_path
             raise _lost_below(synced_end_offset, f"{path} has no valid records after offset {self.end_offset - 1}")
 
-    def _verify_active(self) -> int:
+    def _verify_active(self, synced_end_offset: int) -> int:
         """Verify the last segment. Returns the number of bytes from the first invalid batch on."""
         segment, disk = self.segments.active, self._disk
         file_size = disk.size(segment.log_path)
         position, self.end_offset = _place_of_recovery_point(segment, self._recovery_point, file_size)
         segment.forget_from(self.end_offset, position)
         modified_ms = disk.modified_ms(segment.log_path)
-        for at, batch, header in verified_batches(disk, segment.log_path, position, file_size):
+        for at, batch, header in self._batches(segment, position, file_size, synced_end_offset):
             if header.base_offset < self.end_offset:
                 break
             if 0 <= header.partition_leader_epoch < self.leader_epochs.latest:
@@ -184,6 +188,28 @@ class UnsyncedTail:
         # `rewrite` changed the modification time, but records without timestamps expire by it.
         disk.set_modified_ms(segment.log_path, modified_ms)
         return file_size - position
+
+    def _batches(
+        self, segment: Segment, position: int, end: int, synced_end_offset: int
+    ) -> Iterator[tuple[int, memoryview, BatchHeader]]:
+        """Like `verified_batches`, but continues with a synced batch whose header still fits. No crash has torn it.
+
+        A marker is not kept: without its record, nothing says how its transaction ended."""
+        while True:
+            for at, batch, header in verified_batches(self._disk, segment.log_path, position, end):
+                yield at, batch, header
+                position = at + header.size_bytes
+            if position >= end or self.end_offset >= synced_end_offset:
+                return
+            try:
+                _, header = next(segment.scan(position, end))
+            except CorruptionError:
+                return
+            if header.is_control or not self.end_offset == header.base_offset < header.next_offset <= synced_end_offset:
+                return
+            self.damaged.add(segment.base_offset)
+            yield position, memoryview(self._disk.pread(segment.log_path, header.size_bytes, position)), header
+            position += header.size_bytes
 
     def _truncate_active(self, invalid_bytes: int) -> None:
         path = self.segments.active.log_path

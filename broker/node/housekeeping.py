@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, suppress
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
@@ -268,6 +268,8 @@ class Housekeeping:
 
     async def _compact_one(self, work: Cleanable) -> bool:
         """Returns False if the next compaction should wait for the back-off."""
+        if work.log is self._cleaner.repairing:
+            return True
         self._compacting = work.log
         try:
             may_continue = await self._run_compaction(work)
@@ -301,13 +303,19 @@ class Housekeeping:
 
     # --- repairs: see `SegmentUpkeep` --------------------------------------------------------------------------
 
-    def changing_files(self) -> AbstractContextManager[bool]:
-        return self._changing_files()
+    @contextmanager
+    def repairing(self, log: PartitionLog) -> Iterator[bool]:
+        self._cleaner.repairing = log
+        try:
+            with self._changing_files() as is_allowed:
+                yield is_allowed
+        finally:
+            self._cleaner.repairing = None
 
     async def prepare_replacement(self, log: PartitionLog) -> None:
         if log is self._compacting:
             async with self._compaction_lock:
-                pass  # no other compaction of a damaged log begins
+                pass  # no other compaction of this log begins
         async with self._checkpoint_lock:
             if log.is_dirty:
                 await self._sync(self._logs.begin_checkpoint_steps(0, [log]))

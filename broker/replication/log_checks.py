@@ -149,9 +149,9 @@ class LogChecks:
         except StorageError as error:
             logger.error("%s could not be checked for damage: %s", log, error)
 
-    async def _keep_rate(self) -> None:
-        """Every step counts as a full one. Small batches cost more processor time for each byte."""
-        await asyncio.sleep(STEP_BYTES / self._config().log_check_bytes_per_second)  # the rate itself
+    async def _keep_rate(self, size_bytes: int) -> None:
+        """A short step counts as a full one: small batches cost more processor time for each byte."""
+        await asyncio.sleep(max(size_bytes, STEP_BYTES) / self._config().log_check_bytes_per_second)  # the rate itself
 
     def _suspect(self, log: PartitionLog, offset: int) -> None:
         partition = self._partitions.find_by_id(log.topic_id, log.partition)

@@ -51,8 +51,8 @@ OPEN_FILES_MAX = 4
 class SegmentUpkeep(Protocol):
     """The other work on the files of logs, which a repair must not disturb. `Housekeeping` implements it."""
 
-    def changing_files(self) -> AbstractContextManager[bool]:
-        """Yields False while a backup copies the files."""
+    def repairing(self, log: PartitionLog) -> AbstractContextManager[bool]:
+        """No compaction of the log begins meanwhile. Yields False while a backup copies the files."""
 
     async def prepare_replacement(self, log: PartitionLog) -> None:
         """Wait for a running compaction of the log, and make its closed segments durable. Raises StorageError."""
@@ -85,13 +85,16 @@ class Repair:
         self._refusals: dict[int, str] = {}
         # The sources that have the offsets of the last damage, but other batches.
         self._differing: list[int] = []
+        # Where the damages of the sources end that were in the way, and whether a source has not answered.
+        self._damage_ends: list[int] = []
+        self._lacks_answer = False
 
     async def run(self) -> None:
         """Raises NotRepaired if some damage is left."""
         log = self._log
         try:
             with (
-                self._upkeep.changing_files() as is_allowed,
+                self._upkeep.repairing(log) as is_allowed,
                 closing(Disk(log.disk.filesystem, OPEN_FILES_MAX)) as disk,
             ):
                 if not is_allowed:
@@ -157,21 +160,26 @@ class Repair:
 
     async def _fill(self, new: NewSegment, damage: Damage, *, gives_up: bool) -> bool:
         """Append the batches of one damage. Replicas that are damaged at other places complete each other."""
-        self._refusals, self._differing = {}, []
         filling = DamageFilling(new, damage, self._log.log_start_offset)
+        while not await self._fill_from_all(filling, may_have_gaps=gives_up or not new.expected.is_compacted):
+            if not gives_up or self._lacks_answer:
+                return False
+            filling.skip_to(min(self._damage_ends, default=damage.end_offset))
+        return True
+
+    async def _fill_from_all(self, filling: DamageFilling, *, may_have_gaps: bool) -> bool:
         reached = -1
         while not filling.is_done and filling.next_offset > reached:
             reached = filling.next_offset
+            self._refusals, self._differing, self._damage_ends, self._lacks_answer = {}, [], [], False
             for node_id in self._sources:
                 await self._fill_from(node_id, filling, accepts_gaps=False)
-        if filling.is_done:
-            return True
-        if gives_up or not new.expected.is_compacted:
+        if may_have_gaps and not filling.is_done and not self._lacks_answer:
             # A replica that has committed these offsets knows that the missing ones have no records.
             for node_id in list(self._differing):
                 if await self._fill_from(node_id, filling, accepts_gaps=True):
                     return True
-        return gives_up
+        return filling.is_done
 
     async def _fill_from(self, node_id: int, filling: DamageFilling, *, accepts_gaps: bool) -> bool:
         """Returns whether all batches of this replica were taken."""
@@ -248,8 +256,11 @@ class Repair:
             try:
                 response = await peer.send(request, ReadReplicaResponse, version=0, timeout_ms=TIMEOUT_MS)
             except PeerUnreachable as error:
+                self._lacks_answer = True
                 raise _Unsuitable(f"cannot be asked ({error})") from error
             if response.error_code:
+                if response.damage_end_offset > offset:
+                    self._damage_ends.append(response.damage_end_offset)
                 raise _Unsuitable(
                     _REFUSALS.get(response.error_code) or f"returns {ErrorCode(response.error_code).name}"
                 )
@@ -341,6 +352,8 @@ def read_replica(partition: Partition, offset: int, end_offset: int) -> ReadRepl
     log = partition.log
     if end_offset > log.journalled_end_offset or partition.is_truncating:
         raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"{log} ends at offset {log.journalled_end_offset}")
+    if (damage := log.segments[log.segments.index_of(offset)].damage_at(offset)) is not None:
+        return ReadReplicaResponse(error_code=ErrorCode.CORRUPT_MESSAGE, damage_end_offset=damage.end_offset)
     read = log.read_for_copy(offset, max_bytes=READ_BYTES_MAX, max_offset=end_offset, at_least_one_batch=True)
     aborted = log.aborted_transactions(offset, read.end_offset) if read.records else []
     ended = sorted([each for each in aborted if each.last_offset < read.end_offset], key=lambda each: each.last_offset)

@@ -205,6 +205,8 @@ class ReadReplicaResponse(Response, api=PrivateApiKey.READ_REPLICA, versions=(0,
     files_version: Int64 = 0
     # Whether the replica knows of a damage anywhere in its log.
     is_damaged: Boolean = False
+    # With CORRUPT_MESSAGE: the next offset that the replica can read, if it knows that.
+    damage_end_offset: Int64 = -1
     # The next whole batches. Empty if there are no more between the two offsets.
     records: Bytes = b""
     # Entries of a transaction index, for the markers among the batches.

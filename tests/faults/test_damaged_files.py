@@ -168,7 +168,7 @@ def test_partition_is_offline_when_its_segment_lost_synced_records(damage: Damag
     check_offline(broker)
 
 
-def test_partition_is_offline_when_a_large_append_was_damaged_after_its_sync(start_broker: StartBroker) -> None:
+def test_large_append_that_was_damaged_after_its_sync_is_kept_but_not_sent(start_broker: StartBroker) -> None:
     """Only the segment has such records, so the journal cannot restore them."""
     broker = start_broker()
     with Wire(broker.bootstrap) as wire:
@@ -185,13 +185,17 @@ def test_partition_is_offline_when_a_large_append_was_damaged_after_its_sync(sta
 
     broker.start()
 
-    check_offline(broker)
+    with Wire(broker.bootstrap) as wire:
+        assert ErrorCode(wire.fetch("t").error_code) is ErrorCode.CORRUPT_MESSAGE
+        assert [record.offset for record in records_of(wire.fetch("t", 1).records)] == [1]
+        assert read(wire, "bystander") == BYSTANDER
+    assert "t-0: found damaged bytes" in broker.log_text()
     assert segment.read_bytes() == damaged
 
 
 def test_consumer_detects_flipped_bytes_in_a_sealed_segment_by_the_checksum(damage: Damage) -> None:
-    """As in Kafka, the broker does not verify sealed segments when it starts or sends records. Consumers verify the
-    checksum of each batch."""
+    """The broker does not verify sealed segments when it starts or sends records. Until a check has found the damage,
+    consumers notice it by the checksum."""
     damaged = damage("checkpointed")
     flip(segments(damaged)[0], 50_000)
 

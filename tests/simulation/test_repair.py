@@ -14,12 +14,25 @@ from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, Fet
 from millstream.protocol.messages.internal import CheckLogRequest
 from millstream.protocol.records import Record
 from simulation.clients import admin_create_topic, admin_move_replicas
+from simulation.cluster import CLIENT_PORT
+from simulation.mirrored_topics import start_mirror_clients
+from simulation.scenario import run_cluster_seed
 from simulation.simulated_broker import records_in
 from simulation.test_cluster_scenarios import TOPIC
 from simulation.test_compaction import DELETE_RETENTION_S, compact, content
 from simulation.test_stalled_followers import findings_of
 from simulation.test_start_inside_batch import call, delete_before, log_of, produce, produce_batch
-from simulation.test_transaction_scenarios import Transaction, address_of, run, start_cluster
+from simulation.test_transaction_scenarios import (
+    Transaction,
+    address_of,
+    create_topic,
+    move_replicas,
+    run,
+    start_cluster,
+)
+from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
+from simulation.transactional_workload import start_transactional_clients
+from simulation.workload import start_clients
 
 # Three segments, with four batches of ten records each.
 BATCHES = 12
@@ -241,6 +254,40 @@ def test_records_that_no_replica_has_are_only_removed_when_an_operator_gives_the
     cluster.world.close()
 
 
+def test_only_the_batch_that_no_replica_has_is_given_up():
+    cluster, leader, follower, _ = start(replicas=2)
+    kept = [record for record in leader.records(TOPIC, 0) if not 10 <= record.offset < 20]
+    leader.machine.disk.damage(log_of(leader).segments[0].log_path, 100, bytes(600))
+    flip(follower, 10)
+    assert check(cluster, leader)[0].problem
+
+    assert not check(cluster, leader, gives_up=True)[0].problem
+
+    assert leader.records(TOPIC, 0) == kept
+    cluster.world.close()
+
+
+def test_nothing_is_given_up_while_a_running_replica_cannot_be_asked():
+    cluster, leader, follower, _ = start(replicas=2)
+    flip(leader, 10)
+    cluster.world.network.close_port(leader.machine.name, follower.machine.name, CLIENT_PORT)
+
+    assert "cannot be asked" in check(cluster, leader, gives_up=True)[0].problem
+    cluster.world.close()
+
+
+def test_background_check_keeps_its_rate():
+    cluster, leader, *_ = start({**BACKGROUND, "log.check.bytes.per.second": "65536"}, replicas=1, batches=0)
+    for _ in range(4):
+        write(cluster, leader, (b"key", bytes(900_000)))
+    flip(leader, 3)
+
+    cluster.world.run_for(3 * 900_000 / 65536)
+    assert not log_of(leader).segments.damaged
+    cluster.world.poll_until(lambda: log_of(leader).segments.damaged, within_s=60, what="the damage is found")
+    cluster.world.close()
+
+
 def test_damage_in_deleted_records_needs_no_other_replica():
     cluster, leader, *_ = start(replicas=1)
     delete_before(cluster, leader, 25)
@@ -291,6 +338,58 @@ def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field)
 
     wait_for_bytes(cluster, [follower], stored(leader))
     cluster.world.close()
+
+
+def test_large_append_that_is_damaged_before_a_checkpoint_is_repaired_after_a_kill():
+    """The journal does not have its records."""
+    cluster, leader, follower, _ = start(batches=0)
+    for _ in range(3):
+        write(cluster, leader, (b"key", bytes(900_000)))
+    settle(cluster)
+    path = flip(follower, 1)
+
+    follower.kill()
+    follower.start()
+
+    wait_for_bytes(cluster, [follower], stored(leader))
+    assert follower.machine.disk.exists(f"{path}.damaged")
+    settle(cluster)
+    cluster.world.close()
+
+
+def test_coordinator_that_loads_a_damaged_batch_has_it_repaired():
+    cluster, coordinator = start_cluster(SETTINGS)
+    create_topic(cluster, TOPIC, [coordinator.node_id])
+    run(cluster, Transaction(address_of(cluster, coordinator), "payments", TOPIC).begin())
+    successor = next(broker for broker in cluster.running if broker is not coordinator)
+    move_replicas(cluster, TRANSACTION_STATE, [coordinator.node_id, successor.node_id])
+    path = coordinator.table.find(TRANSACTION_STATE, 0).log.active.log_path
+    successor.machine.disk.damage(path, successor.machine.disk.content(path).index(b"payments"), b"P")
+
+    coordinator.kill()
+    cluster.world.poll_until(lambda: successor.leads(TRANSACTION_STATE, 0), within_s=60, what="another leader")
+    coordinator.start()
+
+    cluster.world.poll_until(lambda: successor.transactions, within_s=60, what="the coordinator is loaded")
+    assert list(successor.transactions) == ["payments"]
+    cluster.world.close()
+
+
+@pytest.mark.exhaustive
+@pytest.mark.parametrize(
+    ("clients", "settings"),
+    [
+        (start_clients, {}),
+        (start_transactional_clients, {}),
+        (start_mirror_clients, {}),
+        (start_tiered_clients, TIERED_SETTINGS),
+    ],
+)
+def test_checks_find_no_damage_where_there_is_none(clients, settings, capsys):
+    frequent = {"log.check.interval.ms": "1000", "log.check.bytes.per.second": str(10**9)}
+    for seed in range(2):
+        run_cluster_seed(seed, start_clients=clients, settings=settings | frequent, faults_max=5, verbose=True)
+        assert [line for line in capsys.readouterr().out.splitlines() if "damage" in line] == []
 
 
 def write(cluster, leader, *pairs):

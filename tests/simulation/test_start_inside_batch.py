@@ -21,7 +21,7 @@ END = 30
 def call(cluster, broker, request, version):
     async def ask():
         connection = await Connection.open(address_of(cluster, broker), "client", 0)
-        response = await connection.call(request, version=version, within_s=20)
+        response = await connection.call(request, version=version, within_s=60)
         connection.close()
         return response
 

@@ -120,7 +120,7 @@ def test_later_truncation_is_repeated() -> None:
     assert node.values() == [b"first", b"new"]
 
 
-@pytest.mark.parametrize("damage", ["torn", "changed", "missing"])
+@pytest.mark.parametrize("damage", ["torn", "header", "missing"])
 def test_damaged_large_append_takes_the_log_offline_and_changes_no_file(damage: str) -> None:
     """It was acknowledged, so the log must not become shorter."""
     node = Node()
@@ -131,8 +131,8 @@ def test_damaged_large_append_takes_the_log_offline_and_changes_no_file(damage: 
     content = node.disk.content(SEGMENT)
     if damage == "torn":
         del content[300:]
-    elif damage == "changed":
-        content[300] ^= 1
+    elif damage == "header":
+        content[12 + int.from_bytes(content[8:12]) + 16] ^= 1
     else:
         node.disk.remove(SEGMENT)
     before = bytes(content)
@@ -141,6 +141,21 @@ def test_damaged_large_append_takes_the_log_offline_and_changes_no_file(damage: 
         assert "although it was synced up to offset 2" in node.logs.offline["orders", 0]
         if damage != "missing":
             assert bytes(node.disk.content(SEGMENT)) == before
+
+
+def test_large_append_with_a_wrong_checksum_stays_in_the_log_as_a_damage() -> None:
+    node = Node()
+    node.append(b"first", is_large=True)
+    node.append(b"large" * 100, is_large=True)
+    node.append(b"later", is_large=False)
+    node.disk = node.disk.kill()
+    node.disk.content(SEGMENT)[300] ^= 1
+    before = bytes(node.disk.content(SEGMENT))
+    for _ in range(2):
+        node.start()
+        assert [(each.start_offset, each.end_offset) for each in node.log.active.damage] == [(1, 2)]
+        assert node.log.log_end_offset == 3
+        assert bytes(node.disk.content(SEGMENT)) == before
 
 
 def test_journal_has_the_records_until_a_checkpoint_knows_where_a_log_began_again() -> None:
