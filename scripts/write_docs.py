@@ -26,6 +26,7 @@ from millstream.broker.config.group_settings import (  # noqa: E402
     StreamsGroupSettings,
 )
 from millstream.broker.config.kafka_compat_settings import (  # noqa: E402
+    INERT_DEFINITIONS,
     MEANINGLESS,
     MEANINGLESS_PREFIXES,
     UNSUPPORTED,
@@ -238,6 +239,7 @@ def _kafka_only() -> str:
         features.setdefault(feature, []).append(f"`{key}`")
     waiting = [[feature, ", ".join(names)] for feature, names in sorted(features.items())]
     meaningless = [f"`{prefix}*`" for prefix in MEANINGLESS_PREFIXES] + [f"`{key}`" for key in sorted(MEANINGLESS)]
+    stored = [[f"`{key}`", _default(each)] for key, each in sorted(INERT_DEFINITIONS.items()) if key not in UNSUPPORTED]
     return f"""## Kafka's settings that are refused
 
 These settings request features that Millstream does not have yet. The broker does not start with them, except with the
@@ -250,7 +252,10 @@ These are accepted, so that a configuration written for Kafka works. At the star
 
 {_table(["Subject", "Settings"], waiting)}
 These concern parts that only Kafka has: {", ".join(meaningless)}.
-"""
+
+Tools can change these while the broker runs, and read them back:
+
+{_table(["Setting", "Default"], stored)}"""
 
 
 def compatibility() -> str:
@@ -291,7 +296,8 @@ A controller's listener serves these to admin clients with `--bootstrap-controll
 ## Other answers than Kafka
 
 Errors have Kafka's codes, but their own texts, which say what to do. A request of an older version only gets codes that
-this version has. Some defaults differ, too: [Configuration](configuration.md) has the reasons.
+this version has. Some defaults differ, too: [Configuration](configuration.md) has the reasons. There is no
+JVM, so there is no JMX: [metrics](../operations/monitoring.md) are read over HTTP.
 
 {chr(10).join(differences)}
 ## Limits of requests

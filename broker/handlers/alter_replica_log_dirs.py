@@ -4,7 +4,7 @@ A node has one data directory, so a replica can only stay where it is. kafka-rea
 carries out a file that it has printed for the way back.
 
 Not implemented:
-- other directories: LOG_DIR_NOT_FOUND.
+- other directories: LOG_DIR_NOT_FOUND. A node has one, because all its partitions share one journal.
 
 Unlike Kafka:
 - a topic with the longest possible name is not refused, because no directory with a longer name is needed.
