@@ -52,10 +52,14 @@ class BuildParsers(build_ext):
 
     def _translate_to_c(self) -> None:
         from Cython.Build import cythonize
+        from Cython.Compiler.Errors import CompileError
 
-        translated = cythonize(
-            self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
-        )
+        try:
+            translated = cythonize(
+                self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
+            )
+        except CompileError as error:
+            raise BaseError(f"Cython cannot translate {error}") from error
         for extension, result in zip(self.extensions, translated, strict=True):
             extension.sources = result.sources
 

@@ -33,6 +33,7 @@ from laboratory.scenario import SIDES, Scenario  # noqa: E402
 from laboratory.scenarios import select  # noqa: E402
 from laboratory.suite import Outcome, Suite  # noqa: E402
 from laboratory.suite_report import write_suite_report  # noqa: E402
+from millstream.protocol import IS_COMPILED  # noqa: E402
 
 PAGE = ROOT / "docs" / "PERFORMANCE.md"
 README = ROOT / "README.md"
@@ -196,6 +197,7 @@ def machine() -> dict[str, Any]:
         "system": f"{platform.system()} {platform.release()}",
         "filesystem": filesystem_of(tempfile.gettempdir()),
         "python": platform.python_version(),
+        "compiled": IS_COMPILED,
         "kafka": KAFKA_VERSION,
         "java": java_version(),
         "load_average_after": round(os.getloadavg()[0], 2),

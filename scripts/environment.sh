@@ -62,16 +62,15 @@ install python3-venv"
 }
 
 install_editable() {
-    local inputs
-    inputs="$(inputs_of_parsers)"
     local status=0
     "$VENV/bin/python" -m pip install --quiet --disable-pip-version-check --editable "$@" >&2 || status=$?
     rm -f "$VENV/millstream-parsers"
-    printf '%s' "$inputs" > "$VENV/millstream-parsers"
+    inputs_of_parsers > "$VENV/millstream-parsers"
     return "$status"
 }
 
-# inputs_of_parsers: a checksum of the sources that are compiled, and of where the compiler is.
+# inputs_of_parsers: a checksum of the sources that are compiled, and of where the compiler is. Without a build, it also
+# says whether Python's headers are there.
 inputs_of_parsers() {
     local types
     {
@@ -79,6 +78,8 @@ inputs_of_parsers() {
             cat "$types" "${types%.pxd}.py"
         done
         command -v "${CC:-cc}" || true
+        compgen -G "$ROOT/protocol/*.so" > /dev/null \
+            || "$VENV/bin/python" -c 'import os, sysconfig; print(os.path.exists(sysconfig.get_config_h_filename()))'
     } | cksum
 }
 

@@ -166,10 +166,11 @@ def machine(stored: Mapping[str, Any]) -> str:
     for name, entry in stored["scenarios"].items():
         about = entry["about"]
         if "cpu" in about:
+            parsers = " with compiled parsers" if about.get("compiled") else ""
             text = (
                 f"{about['cores']} cores ({about['cpu']}), {about['memory_gb']} GB, {about['system']}, data on "
                 f"{about.get('filesystem') or 'a disk'}, Python "
-                f"{about['python']}, Apache Kafka {about['kafka']}, Java {about['java'] or 'absent'}"
+                f"{about['python']}{parsers}, Apache Kafka {about['kafka']}, Java {about['java'] or 'absent'}"
             )
             found.setdefault(text, []).append(name)
     usual, *others = sorted(found, key=lambda text: -len(found[text]))

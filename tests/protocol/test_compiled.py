@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -9,6 +10,7 @@ import sys
 import sysconfig
 import threading
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from hypothesis import given
@@ -160,3 +162,26 @@ def test_tests_of_protocol_and_log_pass_with_the_sources(paths):
     )
 
     assert run.returncode == 0, run.stdout + run.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("no_extensions", ["", "1"])
+def test_version_start_and_metrics_say_which_parsers_run(tmp_path, monkeypatch, no_extensions):
+    is_compiled = IS_COMPILED and not no_extensions
+    if no_extensions:
+        monkeypatch.setenv(compiled.NO_EXTENSIONS, no_extensions)
+    command = [sys.executable, "-m", "millstream"]
+    serve = ["serve", "--json", f"--data={tmp_path}", "--set=listeners=PLAINTEXT://127.0.0.1:0", "--set=admin.port=0"]
+
+    version = subprocess.check_output([*command, "--version"], text=True)
+    with subprocess.Popen([*command, *serve], stdout=subprocess.PIPE) as broker:
+        try:
+            ready = json.loads(broker.stdout.readline())
+            with urlopen(f"{ready['console']}/metrics") as response:
+                metrics = response.read().decode().splitlines()
+        finally:
+            broker.kill()
+
+    assert version.endswith("(compiled: yes)\n" if is_compiled else "(compiled: no)\n")
+    assert ready["compiled"] is is_compiled
+    assert f"millstream_parsers_compiled {int(is_compiled)}" in metrics
