@@ -67,11 +67,12 @@ EncodeBatch = Callable[[int, int, int], tuple[bytes, int]]
 
 
 class BatchRefused(KafkaError):
-    """The leader of `partition` has refused a batch."""
+    """The leader of `partition` has refused a batch. `also` are the other refusals of the same attempt."""
 
     def __init__(self, code: ErrorCode, message: str, partition: TopicPartition) -> None:
         super().__init__(code, message)
         self.partition = partition
+        self.also: list[BatchRefused] = []
 
 
 @dataclass(slots=True)
@@ -166,7 +167,7 @@ class TransactionalProducer:
                 self._client.leader(*one)
             except KafkaError as error:
                 raise BatchRefused(error.code, error.message or error.code.name, one) from None
-        failure = None
+        failures = []
         for connection, led in self._client.by_leader(waiting):
             topics: dict[str, TopicProduceData] = {}
             for topic, index in led:
@@ -188,9 +189,10 @@ class TransactionalProducer:
                     elif code in NOT_WRITTEN and one not in repeated:
                         written.refuse(one, code, result.error_message)
                     else:
-                        failure = BatchRefused(code, result.error_message or code.name, one)
-        if failure is not None:
-            raise failure
+                        failures.append(BatchRefused(code, result.error_message or code.name, one))
+        if failures:
+            failures[0].also = failures[1:]
+            raise failures[0]
 
     def _commit(self) -> None:
         request = EndTxnRequest(

@@ -28,6 +28,7 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, Skipped, TopicStatus
 from millstream.broker.client.offsets import LATEST, list_offsets
+from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.metadata_log import uuid_text
@@ -79,7 +80,7 @@ class Outgoing:
     def status(self) -> MirrorStatus:
         """What is copied, and what is not."""
         copy = self._copy  # the thread can replace it at any time
-        partitions = self._former if self._problem or copy is None else dict(copy.partitions)
+        partitions = self._former if self._problem or copy is None or not copy.has_begun else dict(copy.partitions)
         topics: dict[str, TopicStatus] = {}
         for (name, index), sent in sorted(partitions.items()):
             topic = topics.setdefault(name, TopicStatus(name, MirrorState.MIRRORING.name))
@@ -97,7 +98,7 @@ class Outgoing:
         state = MirrorState.MIRRORING.name
         if refusal is not None and not refusal.is_passing:
             state = MirrorState.FAILED.name
-        elif refusal is not None or time.monotonic() - sent.advanced_s > self._settings.stalled_s:
+        elif refusal is not None or time.monotonic() - sent.advanced_s > self._settings.stalled_s(self._problem):
             state = STALLED
         return PartitionStatus(
             index,
@@ -125,6 +126,8 @@ class Outgoing:
             self._copy = None
             try:
                 self._copy_until_error()
+            except BatchRefused:
+                failures = -1  # only its partition waits longer each time, and its status has the reason
             except (ClientError, KafkaError, ProtocolError, OSError) as error:
                 self._failed(str(error))
             except Exception:

@@ -62,7 +62,8 @@ class OutgoingCopy:
     ) -> None:
         """`former`: the partitions of the last connection."""
         self.partitions: dict[TopicPartition, SentPartition] = {}
-        self.has_copied = False
+        # Whether `partitions` is complete, and whether records were written.
+        self.has_begun = self.has_copied = False
         self._settings, self._own, self._target = settings, own, target
         self._image = image
         self._name = name
@@ -93,7 +94,8 @@ class OutgoingCopy:
                 if must_copy_groups:  # there was no pause since
                     report("groups", _skipped_by(self._copy_groups))
                 self._has_left_out = self._rounds.misses_partition = False
-                report("topics", _skipped_by(self._find_topics))
+                skipped, self.has_begun = _skipped_by(self._find_topics), True
+                report("topics", skipped)
                 refreshed_s, must_copy_groups = time.monotonic(), True
             began_s, image = time.monotonic(), self._image()
             copied_bytes = self._rounds.copy(

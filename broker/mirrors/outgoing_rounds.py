@@ -1,7 +1,9 @@
 """The records of an outgoing mirror, round by round. Each round is a transaction with records and their entries in the
 table of offsets.
 
-Each partition advances by itself. One that either side refuses waits, and the transaction commits without it.
+Each partition advances by itself. One that either side refuses waits, and the transaction commits without it. If its
+batch may have been written, the transaction must be aborted. So its next attempts have rounds of their own.
+
 Partitions that were served go to the end of the line. The size of a round follows from how long the last ones took, so
 that the transaction ends in time also on a slow line.
 """
@@ -75,12 +77,15 @@ class SentPartition:
 
 @dataclass(slots=True)
 class Refusal:
-    """One side refuses the records of a partition. `is_passing`: this usually ends without an operator."""
+    """One side refuses the records of a partition. `is_passing`: this usually ends without an operator.
+
+    `has_aborted`: the last attempt has ended a transaction."""
 
     why: str
     failures: int
     retry_at_s: float
     is_passing: bool = False
+    has_aborted: bool = False
 
 
 @dataclass(slots=True)
@@ -127,6 +132,10 @@ class Rounds:
         now_s = time.monotonic()
         refused = {one for one, refusal in self._refusals.items() if refusal.retry_at_s > now_s}
         wanted = [one for one, sent in partitions.items() if one not in refused and self._has_last_batch(one, sent)]
+        doubtful = {one for one in wanted if one in self._refusals and self._refusals[one].has_aborted}
+        if doubtful and len(doubtful) < len(wanted):
+            # The others come first on each connection.
+            wanted = [one for one in wanted if (one in doubtful) == bool(self._number % 2)]
         if not wanted:
             return None
         wanted.sort(key=lambda one: self._served.get(one, 0))
@@ -250,10 +259,12 @@ class Rounds:
     ) -> dict[TopicPartition, int]:
         """Returns the offsets at the target of the batches that it has accepted."""
         here = {(self._settings.copy_name(topic), index): (topic, index) for topic, index in batches}
+        began_s = time.monotonic()
         try:
             written = self._producer.write({there: batches[one].encode for there, one in here.items()})
         except BatchRefused as failure:
-            self._refuse(here[failure.partition], failure, has_delayed=True)
+            for each in (failure, *failure.also):
+                self._refuse(here[each.partition], each, aborted_after_s=time.monotonic() - began_s)
             raise
         for there, error in written.refused.items():
             one = here[there]
@@ -295,16 +306,21 @@ class Rounds:
         if sent.position >= sent.end:
             sent.complete_s = sent.advanced_s
 
-    def _refuse(self, partition: TopicPartition, error: KafkaError, *, has_delayed: bool = False) -> None:
-        """`has_delayed`: the attempt has ended the round, perhaps after a timeout. So the next one comes later."""
+    def _refuse(self, partition: TopicPartition, error: KafkaError, *, aborted_after_s: float | None = None) -> None:
+        """After an attempt that has ended the transaction, the other partitions get at least as long as it took."""
         known = self._refusals.get(partition)
         failures = 1 if known is None else known.failures + 1
+        if failures == 1 and not error.code.retriable:
+            logger.warning("the mirror %s cannot copy %s-%d, and tries again: %s", self._name, *partition, error)
         first_s, longest_s = FIRST_RETRY_S, self._settings.mirror_failed_retry_max_backoff_ms / 1000
-        is_passing = error.code.retriable and error.code is not ErrorCode.CORRUPT_MESSAGE
-        if is_passing and not has_delayed:
+        is_passing, has_aborted = (
+            error.code.retriable and error.code is not ErrorCode.CORRUPT_MESSAGE,
+            aborted_after_s is not None,
+        )
+        if is_passing and not has_aborted:
             first_s, longest_s = FIRST_RETRY_OF_MOVED_S, min(longest_s, RETRY_OF_MOVED_S_MAX)
-        pause_s = growing_pause_s(failures, first_s, longest_s)
-        self._refusals[partition] = Refusal(str(error), failures, time.monotonic() + pause_s, is_passing)
+        pause_s = max(growing_pause_s(failures, first_s, longest_s), aborted_after_s or 0.0)
+        self._refusals[partition] = Refusal(str(error), failures, time.monotonic() + pause_s, is_passing, has_aborted)
 
 
 def _in_batches(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:

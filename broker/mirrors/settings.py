@@ -25,6 +25,7 @@ from millstream.protocol.config_numbers import ConfigType
 from millstream.protocol.errors import KafkaError
 
 CLIENT_ID = "millstream-mirror"
+STALLED_AFTER_ERROR_S = 5.0
 HIDDEN = "(hidden)"
 NO_REGISTRY = "this cluster has no schema registry. Set schema.registry.enable=true on each broker"
 PREFIX = "mirror.topic.prefix"
@@ -142,10 +143,10 @@ class MirrorSettings:
         """Whether a setting of topics is not copied."""
         return matcher(",".join(self.topic_properties_exclude), "")
 
-    @property
-    def stalled_s(self) -> float:
+    def stalled_s(self, problem: str) -> float:
         """A partition is stalled when it has neither advanced nor had all records for so long."""
-        return (self.request_timeout_ms + self.fetch_wait_max_ms) / 1000
+        timeout_s = self.request_timeout_ms / 1000
+        return self.fetch_wait_max_ms / 1000 + (min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s)
 
     def copy_name(self, topic: str) -> str:
         """The name that the copy of this topic has."""

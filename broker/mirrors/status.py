@@ -165,7 +165,8 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
         topics: dict[str, TopicStatus] = {}
         for copy in list(link.copies.values()):
             yield
-            is_stalled = copy.is_wanted and time.monotonic() - copy.progress.advanced_s > link.settings.stalled_s
+            idle_s = time.monotonic() - copy.progress.advanced_s
+            is_stalled = copy.is_wanted and idle_s > link.settings.stalled_s(copy.problem)
             if status.totals is not None:
                 status.totals.add(*_delay(copy, time.monotonic(), is_stalled=is_stalled))
                 status.totals.stalled_partitions += is_stalled

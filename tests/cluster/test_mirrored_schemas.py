@@ -10,6 +10,7 @@ from support.processes.confluent import create_topic
 from support.processes.ports import free_ports
 
 import millstream
+from millstream.broker.cli.app import run
 from millstream.broker.client.mirrors import AlterMirror
 
 
@@ -34,6 +35,23 @@ def test_schemas_are_copied_while_the_nodes_of_the_copy_restart() -> None:
         assert {subject: here.get_latest_version(subject).schema_id for subject in registered} == registered
         mirrored.stop("promote", "orders")
         assert here.register_schema("new", Schema('"string"', "AVRO")) > max(registered.values())
+
+
+def test_verify_finds_a_schema_that_the_copy_lacks(capfd) -> None:
+    settings = {"schema.registry.enable": True}
+    with millstream.Cluster(settings=settings) as source, millstream.Cluster(settings=settings) as target:
+        create_topic(source.bootstrap, "orders")
+        there = SchemaRegistryClient({"url": source.schema_registry})
+        there.register_schema("orders-value", Schema('"int"', "AVRO"))
+        mirrored, verify = Mirrored(source.bootstrap, target.bootstrap), ["mirrors", "verify", "main"]
+        mirrored.create("orders", schema_registry_url=source.schema_registry)
+        mirrored.stop("promote", "orders")
+        assert run([*verify, "-b", target.bootstrap]) == 0
+
+        there.register_schema("late-value", Schema('"long"', "AVRO"))
+
+        assert run([*verify, "-b", target.bootstrap]) == 3
+        assert "Differs: schema version 1 of late-value" in capfd.readouterr().out
 
 
 def test_one_registry_accepts_new_schemas_when_both_clusters_copy_from_each_other() -> None:

@@ -129,7 +129,11 @@ def test_copy_equals_a_topic_of_a_former_release(source: Source, target: millstr
         excluded = describe_topics_configs(client, ["orders"])["orders"]["min.insync.replicas"]
         assert excluded.config_source != ConfigSource.TOPIC
     # An offset is listed until its record is copied.
-    mirrored.wait(lambda found: not found.skipped, "nothing is skipped")
+    # Kafka 3.6 to 3.9 have another default for a setting that mirrors exclude.
+    limit = "message.timestamp.after.max.ms"
+    other = {f"{limit} of orders"} if settings_of(old, "orders").get(limit, "3600000") != "3600000" else set()
+    mirrored.wait(lambda found: {each.name for each in found.skipped} == other, "nothing else is skipped")
+    assert not run(["mirrors", "verify", "main", "-b", target.bootstrap])
 
     mirrored.stop("promote", "orders")
     reader = consumer(target.bootstrap, group_id="billing")

@@ -190,6 +190,29 @@ def test_refused_partitions_neither_stop_others_nor_abort_their_records(mirror, 
         assert Log(client, (mirror.name, 0)).record_at(0).value == b"0"
 
 
+def test_partitions_whose_errors_end_the_transaction_do_not_stop_others(mirror, here, other):
+    """After such an error, the batch may be in the log."""
+    broken = f"{mirror.name}-broken"
+
+    def fail(_, ask):
+        response = ask()
+        for topic in response.responses:
+            for each in topic.partition_responses if topic.name == broken else ():
+                each.error_code = ErrorCode.UNKNOWN_SERVER_ERROR
+        return response
+
+    other.changes[ApiKey.PRODUCE] = fail
+    create_topic(here, broken, 4)
+    deliver(producer(here), broken, [{"value": b"x", "partition": index} for index in range(4)])
+    write(here, mirror.name, numbers(0, 10))
+    mirror.create("--to", other.bootstrap)
+
+    until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+    until(lambda: list(mirror.states().values()) == ["MIRRORING", *["FAILED"] * 4])
+    other.changes.clear()
+    until(lambda: [values(other.direct, broken, index) for index in range(4)] == [[b"x"]] * 4)
+
+
 def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
     """The busy topic has an idle partition, which is always first in the line."""
     busy, large, is_done = f"{mirror.name}-a", f"{mirror.name}-b", threading.Event()
