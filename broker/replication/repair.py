@@ -5,6 +5,8 @@
    rest of this one: one of them may have dropped a tombstone whose record the other still has. So all closed segments
    are copied again from one replica that has no damage.
 3. If an operator has given the records up, a damage gets what is left of them, which may be nothing.
+
+A replica whose log diverges from this one, for example after an unclean election, only helps with step 1.
 """
 
 from __future__ import annotations
@@ -189,14 +191,16 @@ class Repair:
         try:
             async with aclosing(self._read(node_id, filling.next_offset, end_offset)) as responses:
                 async for response in responses:
-                    is_committed = response.high_watermark >= end_offset
+                    if accepts_gaps and self._diverges(response):
+                        raise _Unsuitable(_OTHER_BATCHES)
+                    is_committed = response.high_watermark >= end_offset and not self._diverges(response)
                     fits = await in_worker(filling.take, response.records, accepts_gaps=accepts_gaps)
                     if filling.is_done or not fits:
                         break
         except _Unsuitable as reason:
             self._refusals[node_id] = str(reason)
             return False
-        self._refusals[node_id] = "has other batches at these offsets"
+        self._refusals[node_id] = _OTHER_BATCHES
         if is_committed and node_id not in self._differing:
             self._differing.append(node_id)
         return fits
@@ -234,6 +238,8 @@ class Repair:
         async with aclosing(self._read(node_id, start_offset, end_offset)) as responses:
             async for response in responses:
                 versions.add(response.files_version)
+                if self._diverges(response):
+                    raise _Unsuitable(_OTHER_BATCHES)
                 if response.is_damaged:
                     raise _Unsuitable("is damaged, too, and compacted differently")
                 if response.high_watermark < end_offset:
@@ -275,6 +281,11 @@ class Repair:
             if not intact_bytes:
                 return
             offset = max(next_offset, offset + 1)
+
+    def _diverges(self, response: ReadReplicaResponse) -> bool:
+        """Whether the source still has records that a later leader has replaced. Its high watermark then means
+        nothing, and its compaction may have removed earlier records because of them."""
+        return self._log.leader_epochs.epoch_of(response.log_end_offset - 1) > response.last_epoch
 
     def _require_unchanged(self, segments: list[Segment]) -> None:
         log = self._log
@@ -319,6 +330,7 @@ class Repair:
                     new.discard()
 
 
+_OTHER_BATCHES = "has other batches at these offsets"
 _REFUSALS: dict[int, str] = {
     ErrorCode.CORRUPT_MESSAGE: "is damaged there, too",
     ErrorCode.OFFSET_OUT_OF_RANGE: "does not have these offsets",
@@ -359,6 +371,8 @@ def read_replica(partition: Partition, offset: int, end_offset: int) -> ReadRepl
     ended = sorted([each for each in aborted if each.last_offset < read.end_offset], key=lambda each: each.last_offset)
     return ReadReplicaResponse(
         high_watermark=partition.high_watermark,
+        log_end_offset=log.log_end_offset,
+        last_epoch=log.leader_epochs.epoch_of(log.log_end_offset - 1),
         files_version=log.segments.replacements + log.segments.truncations,
         is_damaged=bool(log.segments.damaged),
         records=bytes(read.records),

@@ -201,6 +201,9 @@ class ReadReplicaResponse(Response, api=PrivateApiKey.READ_REPLICA, versions=(0,
     error_code: Int16 = 0
     error_message: NullableString = None
     high_watermark: Int64 = -1
+    # The end of the replica's log, and the leader epoch of its last batch. They show whether it diverges.
+    log_end_offset: Int64 = -1
+    last_epoch: Int32 = -1
     # Changes when the replica is compacted, repaired or truncated.
     files_version: Int64 = 0
     # Whether the replica knows of a damage anywhere in its log.

@@ -453,3 +453,33 @@ def test_compaction_that_meets_a_damage_waits_for_the_repair(field):
     assert leader.records(TOPIC, 0) == follower.records(TOPIC, 0)
     assert len(leader.records(TOPIC, 0)) == 10
     cluster.world.close()
+
+
+@pytest.mark.parametrize(("is_compacted", "lost_batches"), [(True, [1, 1, 1]), (True, [5]), (False, [5])])
+def test_replica_that_diverges_since_an_unclean_election_is_no_source_of_a_repair(is_compacted, lost_batches):
+    """It has committed other records at these offsets, and could not truncate them yet."""
+    unclean = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true", "log.cleaner.enable": "false"}
+    cluster, former, leader, _ = start(unclean | (COMPACTED if is_compacted else {}), replicas=2, batches=0)
+    write(cluster, former, (b"key", b"common"))
+    leader.kill()
+    cluster.world.run_for(40)
+    for count in lost_batches:
+        write(cluster, former, *[(b"key", b"lost")] * count)
+    cluster.world.run_for(10)
+    former.kill()
+    leader.start()
+    cluster.world.poll_until(lambda: leader.leads(TOPIC, 0), within_s=120, what="the unclean election")
+    write(cluster, leader, (b"key", b"damaged"))
+    write(cluster, leader, (b"first", b"intact"), (b"second", b"intact"))
+    log_of(leader).roll()
+    cluster.world.network.close_port(former.machine.name, leader.machine.name, CLIENT_PORT)
+    former.start()
+    cluster.world.run_for(10)
+    flip(leader, 1)
+    damaged = stored(leader)
+
+    problem = check(cluster, leader)[0].problem
+
+    assert stored(leader) == damaged
+    assert f"node {former.node_id} has other batches" in problem
+    cluster.world.close()
