@@ -13,7 +13,7 @@ The producer knows which is true, and shows it: after a retriable error, it repe
 | first batch | result |
 |---|---|
 | sequence 0 | appended |
-| refused before, and no lower sequence has come since | appended: it is the producer's oldest batch |
+| from the lowest refused sequence up to the one that was refused last | appended: it is the producer's oldest batch |
 | nothing was refused, and this leader has forgotten the producer or a newer one | appended |
 | any other | NOT_ENOUGH_REPLICAS, which all clients retry without a new epoch |
 
@@ -27,8 +27,6 @@ from millstream.protocol.records import BatchHeader
 
 # Producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
 PRODUCERS_MAX = 10_000
-# Refused batches of one producer. Only the oldest ones can become its first batch.
-SEQUENCES_MAX = 8
 
 
 class FirstBatches:
@@ -37,8 +35,8 @@ class FirstBatches:
     __slots__ = ("_forgotten_id_max", "_refused")
 
     def __init__(self) -> None:
-        # By producer id: the epoch, and the first sequences of the refused batches in ascending order.
-        self._refused: dict[int, tuple[int, list[int]]] = {}
+        # By producer id: the epoch, and the first sequences from the lowest refused batch to the one refused last.
+        self._refused: dict[int, tuple[int, range]] = {}
         self._forgotten_id_max = -1
 
     def check(self, header: BatchHeader) -> None:
@@ -60,10 +58,11 @@ class FirstBatches:
 
     def refused(self, header: BatchHeader) -> None:
         """A batch of an unknown producer was not appended, for any reason. Its later batches must wait for it."""
-        lower = [sequence for sequence in self._sequences_of(header) if sequence < header.base_sequence]
+        sequence, sequences = header.base_sequence, self._sequences_of(header)
+        lowest = min(sequences.start, sequence) if sequences else sequence
         if header.producer_id not in self._refused and len(self._refused) >= PRODUCERS_MAX:
             del self._refused[next(iter(self._refused))]
-        self._refused[header.producer_id] = header.producer_epoch, [*lower, header.base_sequence][:SEQUENCES_MAX]
+        self._refused[header.producer_id] = header.producer_epoch, range(lowest, sequence + 1)
 
     def forgotten(self, producer_id: int) -> None:
         """The state of this producer has expired, or did not fit into the memory."""
@@ -74,6 +73,6 @@ class FirstBatches:
         self._refused.clear()
         self._forgotten_id_max = -1
 
-    def _sequences_of(self, header: BatchHeader) -> list[int]:
-        epoch, sequences = self._refused.get(header.producer_id, (-1, []))
-        return sequences if epoch == header.producer_epoch else []
+    def _sequences_of(self, header: BatchHeader) -> range:
+        epoch, sequences = self._refused.get(header.producer_id, (-1, range(0)))
+        return sequences if epoch == header.producer_epoch else range(0)

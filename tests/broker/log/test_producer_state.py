@@ -99,6 +99,15 @@ def test_unknown_producer_gets_on_when_it_has_given_up_its_first_batch() -> None
     assert begin_with(on_disk, produced(1)) == 1
 
 
+def test_unknown_producer_gets_on_when_it_has_given_up_many_batches() -> None:
+    on_disk = LogOnDisk()
+    for sequence in range(20):
+        on_disk.log.batch_refused(produced(sequence))
+    waiting = [produced(sequence) for sequence in (20, 21, 22)]
+    assert {refused(on_disk, data) for data in waiting} == {ErrorCode.NOT_ENOUGH_REPLICAS}
+    assert [on_disk.append(data).base_offset for data in waiting] == [0, 1, 2]
+
+
 def test_transactional_producer_gets_on_when_only_its_marker_is_known() -> None:
     on_disk = LogOnDisk()
     on_disk.append(marker(ControlType.COMMIT), origin=AppendOrigin.COORDINATOR)
