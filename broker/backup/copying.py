@@ -435,8 +435,8 @@ class _TargetFile:
 
 def _damaged(path: str, file: CopiedFile) -> CorruptionError:
     return CorruptionError(
-        f"{path} is damaged at byte {file.size} (offset {file.end_offset}), so there is no complete backup. If other "
-        "replicas have this partition, stop the node, delete this directory, and start the node again"
+        f"{path} is damaged at byte {file.size} (offset {file.end_offset}), so there is no complete backup. Run "
+        "`millstream partitions check`, which repairs it from another replica, and try again"
     )
 
 
