@@ -5,7 +5,7 @@ Public interface:
 - `write_atomically`: replaces a small file as a whole.
 - `Filesystem`: the interface through which both access the disk.
 - `dump`: lists the content of a journal for diagnosis.
-- `read_committed`: reads a journal for a copy while it is written.
+- `read_committed`: reads a journal for a copy while it is written. `committed_kinds` checks it before a start.
 
 This package knows nothing about Kafka. It has no clock, starts no threads and blocks only on disk I/O.
 
@@ -51,7 +51,7 @@ Known limitations:
 
 from millstream.wal.atomic_file import read_atomic, read_checked, write_atomically, write_checked
 from millstream.wal.directory import SPARE_SUFFIX, make_directory_durably
-from millstream.wal.dump import DumpedEntry, DumpProblem, dump, read_committed
+from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump, read_committed
 from millstream.wal.entry_format import Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
 from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, sync_data
@@ -75,6 +75,7 @@ __all__ = [
     "OsFilesystem",
     "StorageError",
     "SyncFailed",
+    "committed_kinds",
     "dump",
     "make_directory_durably",
     "read_atomic",

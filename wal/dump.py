@@ -11,6 +11,7 @@ from millstream.wal.errors import CorruptionError, storage_error
 from millstream.wal.filesystem import Buffer, File, Filesystem
 from millstream.wal.segment_file import (
     SEGMENT_HEADER_BYTES,
+    StoredFrame,
     check_segment_header,
     encode_segment_header,
     find_later_frame,
@@ -108,6 +109,21 @@ def read_committed(filesystem: Filesystem, path: str) -> Iterator[tuple[str, Seq
 
     It contains every entry that was durable at the time of the call. The other process must not trim the journal until
     the end. Raises CorruptionError with file and position if an entry is damaged."""
+    for name, part in _committed_parts(filesystem, path):
+        if isinstance(part, StoredFrame):
+            yield name, [part.data, bytes(part.end_position - part.position - len(part.data))]
+        else:
+            yield name, [part]
+
+
+def committed_kinds(filesystem: Filesystem, path: str) -> set[int]:
+    """Returns the kinds of all entries. Raises CorruptionError like `read_committed`."""
+    frames = (part for _, part in _committed_parts(filesystem, path) if isinstance(part, StoredFrame))
+    return {entry.kind for frame in frames for entry in entries_of(frame.header, frame.data)}
+
+
+def _committed_parts(filesystem: Filesystem, path: str) -> Iterator[tuple[str, bytes | StoredFrame]]:
+    """Yields the name of each segment with its header, and then with each of its frames."""
     directory = JournalDirectory(filesystem, path)
     expected = 0
     for first_sequence in directory.segments():
@@ -118,10 +134,10 @@ def read_committed(filesystem: Filesystem, path: str) -> Iterator[tuple[str, Seq
         file = directory.open_segment(first_sequence)
         try:
             version = check_segment_header(file, segment_path, first_sequence)
-            yield name, [encode_segment_header(first_sequence, version)]
+            yield name, encode_segment_header(first_sequence, version)
             position, expected = SEGMENT_HEADER_BYTES, first_sequence
             for frame in read_frames(file, first_sequence):
-                yield name, [frame.data, bytes(frame.end_position - frame.position - len(frame.data))]
+                yield name, frame
                 position, expected = frame.end_position, frame.header.last_sequence + 1
             _check_end(file, segment_path, position, expected)
         except OSError as error:

@@ -12,8 +12,7 @@ from contextlib import suppress
 
 from millstream.broker.log import CHECKPOINT_VERSION, METADATA_FILE, Disk, journal_entries
 from millstream.broker.metadata_log import WrongDirectory
-from millstream.broker.platform.trial_filesystem import TrialFilesystem
-from millstream.wal import Filesystem, Journal, StorageError
+from millstream.wal import Filesystem, StorageError, committed_kinds
 
 CHECKPOINT_SUFFIX = "-checkpoint"
 # The first line of each. Damaged files have none of this form, or no second line.
@@ -43,13 +42,8 @@ def _check_version(disk: Disk, path: str, first_line: re.Pattern[bytes], version
 
 
 def refuse_newer_entries(filesystem: Filesystem, directory: str) -> None:
-    """`directory` is that of the journal. Raises WrongDirectory and StorageError."""
-    journal = Journal.open(TrialFilesystem(filesystem), directory)
-    try:
-        unknown = {entry.kind for entry in journal.replay()}.difference(journal_entries.KINDS)
-    finally:
-        journal.close()
-    if unknown:
+    """`directory` is that of the journal. Raises WrongDirectory, and StorageError if an entry is damaged."""
+    if unknown := committed_kinds(filesystem, directory).difference(journal_entries.KINDS):
         raise _newer(f"{directory} has entries of kind {min(unknown)}")
 
 

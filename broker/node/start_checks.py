@@ -44,7 +44,7 @@ from millstream.broker.node.security import NodeSecurity
 from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
-from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError, read_committed
+from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
 
 METADATA, JOURNAL = "metadata", "journal"
 # A start writes a few small files, and the first entries of the metadata log.
@@ -132,8 +132,6 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
     else:
         _check_lost_metadata(found, config)
     if JOURNAL in names:
-        for _ in read_committed(filesystem, f"{path}/{JOURNAL}"):
-            pass  # raises CorruptionError if an entry is damaged
         refuse_newer_entries(filesystem, f"{path}/{JOURNAL}")
     _check_free_space(filesystem, path)
     return found
