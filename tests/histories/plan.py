@@ -51,6 +51,9 @@ class Feature:
     async def follow_up(self) -> None:
         """Use the stopped nodes for something else."""
 
+    async def close(self) -> None:
+        """End the processes that it has started, also after a failure."""
+
 
 @dataclass(frozen=True)
 class Plan:

@@ -73,7 +73,7 @@ async def run_plan(plan: Plan, clients: Sequence[ClientProgram], directory: Path
     except* Stuck as stuck:
         run.anomalies += [each.anomaly for each in _leaves(stuck)]
     finally:
-        await run.cluster.close()
+        await together([run.cluster.close(), *(feature.close() for feature in features)])
         _save(run.history, directory / "history.jsonl")
         if not is_complete:  # sessions are still open
             await together(client.stop() for client in clients)

@@ -1,0 +1,133 @@
+"""Clients begin at Apache Kafka, move to the cluster with a mirror, and a second mirror sends their records back.
+
+Kafka has quotas for the mirrors, a small limit for batches, and a slow line. The copies have Kafka's offsets, so both
+halves are one history, and all checks apply to it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+from histories import ending
+from histories.actors import fork, together, transact, write
+from histories.cluster import Broker, Cluster, Shape
+from histories.groups import Group
+from histories.history import Anomaly, FinalLog
+from histories.log_model import LogModel
+from histories.plan import Feature
+from histories.proxy import Disturbance
+from histories.run import Run
+
+KAFKA = Broker(kafka_version="4.4.0")
+KAFKA_SETTINGS = {"message.max.bytes": "40000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000"}
+QUOTAS = ("producer_byte_rate=30000", "consumer_byte_rate=30000")
+DELAY_S_MAX = 0.05
+LOG, TABLE = "moved", "moved-table"
+QUEUE = "share-movers"
+OF_MIRRORS = ("--topics", "moved.*", "--set=mirror.failed.retry.max.backoff.ms=2000")
+
+
+class Migration(Feature):
+    share = 0.25
+    _old: Run | None = None
+
+    @staticmethod
+    def fits(shape: Shape, broker: Broker) -> bool:
+        """Not with backups: a restored cluster does not go on with its mirrors."""
+        return shape.nodes > 1 and not broker.kafka_version
+
+    async def prepare(self) -> None:
+        run, random = self.run, self.random
+        kafka = Cluster(run.directory / "kafka", KAFKA, Shape(1), KAFKA_SETTINGS)
+        self._old = old = Run(run.directory, kafka, run.clients, pause_s=0.3)
+        old.history, old.now = run.history, run.now
+        await kafka.start()
+        await ending.wait_until_in_sync(old)
+        await old.create_topic(LOG, random)
+        await old.create_topic(TABLE, random, is_compacted=True)
+        # A mirror that is away for longer misses tombstones. The end of the run waits until they have expired.
+        await self._succeed(old, "configs", "alter", "topic", TABLE, "--set=delete.retention.ms=60000")
+        queue = ("--set=share.auto.offset.reset=earliest", "--set=share.isolation.level=read_committed")
+        await self._succeed(old, "configs", "alter", "group", QUEUE, *queue)
+        await self._succeed(old, "quotas", "set", *QUOTAS, "--client", "millstream-mirror")
+        kafka.proxy.disturb = lambda *_: Disturbance(random.uniform(0, DELAY_S_MAX))
+        self._groups = [
+            Group.chosen(old, random, "movers", LOG),
+            Group(old, QUEUE, LOG, [client for client in run.clients if client.name != "librdkafka"], ["share"]),
+        ]
+        await self._succeed(run, "mirrors", "create", "main", "--from", kafka.bootstrap, *OF_MIRRORS)
+
+    async def work(self) -> None:
+        run, old = self.run, self._old
+        await together([self._use(old), self._stop_clients_of(old)])
+        with run.event("promote"):
+            await self._succeed(run, "mirrors", "promote", "main", "--wait", "5")
+        run.topics |= old.topics
+        run.complete_topics |= old.topics.keys()
+        for group in self._groups:
+            group.run = run
+        await together([self._use(run), self._create_way_back()])
+
+    async def finish(self) -> None:
+        run, old = self.run, self._old
+        await ending.wait_for_transactions(run)
+        await ending.append_to(run, run.partitions(LOG, TABLE))
+        await together(group.catch_up(fork(self.random)) for group in self._groups)
+
+        async def differences() -> object:
+            for command in (("sync", "back"), ("verify", "back"), ("verify", "main")):
+                if failure := await self._failure(run, "mirrors", *command):
+                    return failure
+            return None
+
+        await run.until_none("mirror differs", differences)
+        await self._succeed(run, "mirrors", "delete", "back")
+        # Kafka has other offsets for what was sent back, so this is no part of the history.
+        self._reading = Run(run.directory, old.cluster, run.clients, pause_s=0)
+        self._reading.topics = {LOG: old.topics[LOG]}
+        await ending.read_all(self._reading, self.random)
+        await old.cluster.close()
+
+    def check(self, model: LogModel) -> Iterator[Anomaly]:
+        for there in self._reading.history.of(FinalLog):
+            here = next(log for log in model.final_logs if log.partition == there.partition)
+            ours, theirs = (
+                [(each.id, each.value) for each in log.records if each.key != "end"] for log in (here, there)
+            )
+            if ours != theirs:
+                only = sorted({id for id, _ in set(ours) ^ set(theirs)})
+                yield Anomaly("mirror differs", f"{there.partition} has {len(theirs)} of {len(ours)} records: {only}")
+
+    async def close(self) -> None:
+        if self._old is not None:
+            await self._old.cluster.close()
+
+    async def _use(self, run: Run) -> None:
+        random = self.random
+        producers = [act(run, fork(random), random.choice(run.clients), [LOG, TABLE]) for act in (write, transact)]
+        await together([*producers, *(group.consume(fork(random)) for group in self._groups)])
+
+    async def _stop_clients_of(self, old: Run) -> None:
+        await self.run.goes_on_after(self.random.uniform(8, 15))
+        old.ending.set()
+
+    async def _create_way_back(self) -> None:
+        """Meanwhile, compaction can replace the last record that both sides have."""
+        await asyncio.sleep(self.random.uniform(0, 5))
+        address = self._old.cluster.bootstrap
+
+        async def missing() -> object:
+            failure = await self._failure(self.run, "mirrors", "create", "back", "--to", address, *OF_MIRRORS)
+            return None if "there is a mirror back already" in failure else failure
+
+        await self.run.until_none("command fails", missing)
+
+    async def _succeed(self, at: Run, *command: str) -> None:
+        await self.run.until_none("command fails", lambda: self._failure(at, *command))
+
+    async def _failure(self, at: Run, *command: str) -> str:
+        """Empty if the command succeeds. It bypasses the proxy."""
+        addresses = ",".join(f"127.0.0.1:{node.direct_port}" for node in at.cluster.nodes)
+        status, output = await self.run.cluster.command(*command, "-b", addresses)
+        return f"{' '.join(command)}: {output}" if status else ""
