@@ -19,12 +19,14 @@ from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.mirrors.setting_rules import Configs, Difference, copy_settings, is_own, plan
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
-from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.config_numbers import ConfigSource, ResourceType
 
 KIND = "group setting"
 DEAD_LETTER_QUEUE = "errors.deadletterqueue.topic.name"
 # The settings that each type of group uses.
 PREFIXES = {"consumer": ("consumer.",), "share": ("share.", "errors."), "streams": ("streams.",)}
+# How often a coordinator works. Each broker has defaults that suit it, and Kafka refuses ours.
+_PACE = (".heartbeat.interval.ms", ".assignment.interval.ms")
 # The answers of releases in which groups have no settings.
 _WITHOUT_SETTINGS = (ErrorCode.INVALID_REQUEST, ErrorCode.UNSUPPORTED_VERSION)
 _WITHOUT_MEMBERS = ("", "empty", "dead")
@@ -70,12 +72,8 @@ def settings_of_groups(
     names = sorted(filter(settings.copies_group, {*types, *_configured(source, skip)}))
     theirs, ours = (_described(client, names, skip) for client in (source, target))
     for group, configs in theirs.items():
-        here, prefixes = ours.get(group, {}), PREFIXES.get(types.get(group, ""), ())
-        used = [
-            name
-            for name in {*configs, *here}
-            if name.startswith(prefixes) or is_own(configs, name) or is_own(here, name)
-        ]
+        here = ours.get(group, {})
+        used = settings_that_count(types.get(group, ""), configs, here)
         sides = (
             _for_copies({name: configs[name] for name in used if name in configs}, settings, topics),
             {name: here[name] for name in used if name in here},
@@ -83,6 +81,16 @@ def settings_of_groups(
         has_work = any(plan(*sides, _never, lambda _: "")) or is_own(configs, DEAD_LETTER_QUEUE)
         if has_work and (group not in types or _may_read(source, group, types[group], topics)):
             yield group, *sides
+
+
+def settings_that_count(group_type: str, *sides: Configs) -> list[str]:
+    def counts(name: str) -> bool:
+        origins = {side[name].config_source for side in sides if name in side}
+        if name.endswith(_PACE) and origins == {ConfigSource.DEFAULT}:
+            return False
+        return name.startswith(PREFIXES.get(group_type, ())) or ConfigSource.GROUP in origins
+
+    return sorted(filter(counts, {name for side in sides for name in side}))
 
 
 def _has_group_settings(client: Client) -> bool:

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from millstream.broker.config.group_configs import GROUP_DEFINITIONS
+from millstream.broker.config import BrokerConfig
+from millstream.broker.config.group_configs import GROUP_DEFINITIONS, describe_group
 from millstream.broker.config.topic_configs import TOPIC_DEFINITIONS
 from millstream.broker.mirrors.cluster_differences import name_broker_differences
-from millstream.broker.mirrors.group_settings import PREFIXES
+from millstream.broker.mirrors.group_settings import PREFIXES, settings_that_count
 from millstream.broker.mirrors.setting_rules import Difference, deletes_more, differences, plan
 from millstream.broker.mirrors.settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource
@@ -66,6 +67,19 @@ def test_each_setting_of_kafka_is_copied_or_named(kind, known, own):
 def test_each_setting_of_groups_belongs_to_a_protocol():
     prefixes = tuple(prefix for some in PREFIXES.values() for prefix in some)
     assert [name for name in {*KAFKA["plain group"], *GROUP_DEFINITIONS} if not name.startswith(prefixes)] == []
+
+
+@pytest.mark.parametrize("group_type", PREFIXES)
+def test_groups_with_the_defaults_of_kafka_and_of_this_broker_do_not_differ(group_type):
+    ours = described(
+        {each.definition.name: each.value for each in describe_group(BrokerConfig.from_properties({}), {})}
+    )
+    theirs = described(
+        {name: found[0] for name, found in KAFKA["plain group"].items() if found[1] == ConfigSource.DEFAULT}
+    )
+    assert not {each.setting for each in differences(theirs, ours)} & {*settings_that_count(group_type, theirs, ours)}
+    chosen = f"{group_type}.heartbeat.interval.ms"
+    assert chosen in settings_that_count(group_type, described({chosen: "7000"}, ConfigSource.STATIC_BROKER), ours)
 
 
 def test_each_setting_of_brokers_is_inherited_or_named_or_only_concerns_the_cluster_itself():
