@@ -60,7 +60,11 @@ def raise_all(failures: Sequence[KafkaError]) -> None:
 
 def json_text(value: Any, *, indent: int | None = None, ensure_ascii: bool = False) -> str:
     """JSON for programs and terminals alike: invisible characters are escaped."""
-    text = json.dumps(value, indent=indent, ensure_ascii=ensure_ascii)
+    return visible_json(json.dumps(value, indent=indent, ensure_ascii=ensure_ascii))
+
+
+def visible_json(text: str) -> str:
+    """The same JSON with escapes for invisible characters."""
     # The first check is much faster, and nearly always sufficient.
     return text if text.isprintable() else _INVISIBLE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
 

@@ -9,8 +9,9 @@ from enum import StrEnum
 
 import typer
 
-from millstream.broker.cli.output import json_text
-from millstream.broker.client.record_objects import Decode, no_schema, record_object
+from millstream.broker.cli.output import visible_json
+from millstream.broker.client.record_objects import Decode, Decoded, no_schema, record_line
+from millstream.broker.schemas.value_framing import Side
 from millstream.broker.text import plain_text
 from millstream.protocol.records import Record
 
@@ -54,8 +55,9 @@ def formatter(
     def shown(data: bytes | None) -> bytes:
         return _for_terminal(data or b"") if for_terminal else data or b""
 
-    def content(data: bytes | None) -> bytes:
-        decoded = decode(data)
+    def content(record: Record, side: Side) -> bytes:
+        decoded = decode(record, side)
+        data = record.key if side == "key" else record.value
         return shown(decoded.text.encode("utf-8", "surrogatepass") if decoded else data)
 
     separator_bytes = separator.encode()
@@ -63,9 +65,9 @@ def formatter(
         return _template(kind, content, shown)
     match kind:
         case Format.VALUE:
-            return lambda topic, partition, record: content(record.value)
+            return lambda topic, partition, record: content(record, "value")
         case Format.KEY_VALUE:
-            return lambda topic, partition, record: content(record.key) + separator_bytes + content(record.value)
+            return lambda topic, partition, record: content(record, "key") + separator_bytes + content(record, "value")
         case Format.FULL:
             return lambda topic, partition, record: _full(topic, partition, record, decode)
         case Format.JSON:
@@ -87,12 +89,12 @@ _TOKEN = re.compile(rb"%(.?)|\\(x[0-9a-fA-F]{1,2}|.)", re.DOTALL)
 _ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"0": b"\0", b"\\": b"\\"}
 
 
-def _template(text: str, content: Callable[[bytes | None], bytes], shown: Callable[[bytes | None], bytes]) -> Formatter:
+def _template(text: str, content: Callable[[Record, Side], bytes], shown: Callable[[bytes | None], bytes]) -> Formatter:
     """The letters are those of kcat, and %v from rpk."""
     fields: dict[bytes, Formatter] = {
-        b"s": lambda topic, partition, record: content(record.value),
-        b"v": lambda topic, partition, record: content(record.value),
-        b"k": lambda topic, partition, record: content(record.key),
+        b"s": lambda topic, partition, record: content(record, "value"),
+        b"v": lambda topic, partition, record: content(record, "value"),
+        b"k": lambda topic, partition, record: content(record, "key"),
         b"S": lambda topic, partition, record: _size(record.value),
         b"K": lambda topic, partition, record: _size(record.key),
         b"t": lambda topic, partition, record: topic.encode(),
@@ -140,19 +142,17 @@ def _size(data: bytes | None) -> bytes:
 def _full(topic: str, partition: int, record: Record, decode: Decode) -> bytes:
     parts = [f"{topic}-{partition} @{record.offset}", _time(record.timestamp)]
     if record.key is not None:
-        parts.append(f"key={_text(record.key, decode)}")
+        parts.append(f"key={_text(record.key, decode(record, 'key'))}")
     parts += [f"{name}:{'-' if value is None else _text(value)}" for name, value in record.headers]
-    parts.append("null" if record.value is None else _text(record.value, decode))
+    parts.append("null" if record.value is None else _text(record.value, decode(record, "value")))
     return plain_text("  ".join(parts)).encode()
 
 
 def _json(topic: str, partition: int, record: Record, decode: Decode) -> bytes:
-    fields = {"topic": topic, "partition": partition, **record_object(record, decode)}
-    return json_text(fields).encode("utf-8", "surrogateescape")
+    return visible_json(record_line(topic, partition, record, decode)).encode("utf-8", "surrogateescape")
 
 
-def _text(data: bytes, decode: Decode = no_schema) -> str:
-    decoded = decode(data)
+def _text(data: bytes, decoded: Decoded | None = None) -> str:
     if decoded is not None:
         return decoded.text
     try:

@@ -2,65 +2,72 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Coroutine
 from contextlib import suppress
 from typing import Any, TypeVar
 
-from millstream.broker.cli.output import json_text
+from millstream.broker.cli.output import say, visible_json
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.exact_json import read_exactly, write_exactly
 from millstream.broker.client.record_objects import Decoded
 from millstream.broker.client.registry import RegistryClient
-from millstream.broker.schemas.value_decoding import PREFIX_BYTES, SCHEMAS_MAX, Decoder, SchemaCache, schema_id
-from millstream.broker.schemas.value_encoding import Encoder, encoder_of, find_schema, require_packages
+from millstream.broker.schemas.value_decoding import DECODED_WITH, SCHEMAS_MAX, Decoder, Reasons, Schemas, decode
+from millstream.broker.schemas.value_encoding import Encoder
+from millstream.broker.schemas.value_framing import SchemaName, Side, data_of, framed
+from millstream.broker.schemas.value_schemas import AskRegistry, find_schema, find_version, require_packages
+from millstream.protocol.records import Record
 
 T = TypeVar("T")
 
-# The modules with which values of a type are decoded.
-_DECODED_WITH = {"AVRO": ("fastavro",), "PROTOBUF": ("google.protobuf",)}
-
 
 class ValueDecoder:
-    """Decodes keys and values with the schemas that they name."""
+    """Decodes keys and values with the schemas that they name. Says on stderr why it cannot, once for each reason."""
 
     def __init__(self, registry: RegistryClient) -> None:
-        self._registry = registry
-        self._cache = SchemaCache(self._ask)
-        self._decoders: dict[int, Decoder | None] = {}
+        self._ask = _asking(registry)
+        self._schemas: dict[SchemaName, Schemas] = {}
+        self._reasons = Reasons()
 
-    def __call__(self, data: bytes | None) -> Decoded | None:
-        """None if the data has no schema of the registry. Raises ClientError."""
-        number = schema_id(data)
-        if number is None or data is None:
+    def __call__(self, record: Record, side: Side) -> Decoded | None:
+        """None if the data is not decoded. Raises ClientError."""
+        data = framed(data_of(record, side), record.headers, side)
+        if data is None:
             return None
-        if number not in self._decoders:
-            if len(self._decoders) >= SCHEMAS_MAX:
-                self._decoders.clear()
-            _, self._decoders[number] = _result(self._cache.load([number])).get(number, ("", None))
-        decode = self._decoders[number]
-        if decode is None:
+        if data.schema not in self._schemas:
+            if len(self._schemas) >= SCHEMAS_MAX:
+                self._schemas.clear()
+            self._schemas[data.schema] = self._load(data.schema)
+        schema, reading, note = decode(data, side, self._schemas[data.schema])
+        if note is not None and self._reasons.is_new(note):
+            say(note)
+        if schema is None or reading is None:
             return None
-        # Data without a schema can begin with the same bytes. It is then shown as it is.
-        with suppress(Exception):
-            text = decode(data[PREFIX_BYTES:])
-            if "\n" in text or "NaN" in text or "Infinity" in text:
-                # The names of these numbers are no JSON without quotation marks.
-                text = json_text(json.loads(text, parse_constant=str))
-            return Decoded(number, text)
-        return None
+        text = reading.text
+        if "\n" in text or "NaN" in text or "Infinity" in text:
+            with suppress(ValueError, RecursionError):  # too many digits or levels for Python
+                text = visible_json(write_exactly(read_exactly(text)))
+        return Decoded(schema.id, text)
 
-    async def _ask(self, path: str, query: str) -> Any:
-        answer = self._registry.get(f"{path}?{query}" if query else path)
-        if path.startswith("/schemas/") and answer is not None:
-            try:
-                require_packages(answer.get("schemaType", "AVRO"), _DECODED_WITH)
-            except ValueError as error:
-                raise ClientError(str(error)) from None
-        return answer
+    def _load(self, name: SchemaName) -> Schemas:
+        schema = _result(find_schema(self._ask, name))
+        if schema is None:
+            return {}
+        try:
+            require_packages(schema.type, DECODED_WITH)
+        except ValueError as error:
+            raise ClientError(str(error)) from None
+        return {name: Decoder(schema)}
+
+
+def _asking(registry: RegistryClient) -> AskRegistry:
+    async def ask(path: str, query: str) -> Any:
+        return registry.get(f"{path}?{query}" if query else path)
+
+    return ask
 
 
 def _result(coroutine: Coroutine[Any, Any, T]) -> T:
-    """The result of a coroutine that never waits, because `_ask` does not."""
+    """The result of a coroutine that never waits, because `_asking` does not."""
     try:
         coroutine.send(None)
     except StopIteration as finished:
@@ -70,19 +77,16 @@ def _result(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 def value_encoder(registry: RegistryClient, subject: str, number: int | None) -> Encoder | None:
-    """Encodes with the schema that has the id `number`, or else with the latest version of the subject.
+    """Encodes with the schema that has the id `number`, or else with a version of the subject, by default the latest.
 
     None if there is no such subject. Raises ClientError."""
-
-    async def ask(path: str, query: str) -> Any:
-        return registry.get(f"{path}?{query}" if query else path)
-
+    ask = _asking(registry)
     schema = _result(find_schema(ask, subject if number is None else number))
     if schema is None:
         if number is None:
             return None
         raise ClientError(f"the schema registry at {registry.address} has no schema with the id {number}")
     try:
-        return encoder_of(schema)
+        return Encoder(schema, None if number else lambda other: _result(find_version(ask, subject, other)))
     except ValueError as error:
         raise ClientError(str(error)) from None

@@ -5,8 +5,9 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
+from millstream.broker.client.exact_json import read_exactly, write_exactly
 from millstream.protocol.records import Record
 
 
@@ -17,12 +18,19 @@ class Decoded(NamedTuple):
     text: str
 
 
-# Returns None for data without a schema.
-Decode = Callable[[bytes | None], Decoded | None]
+# Decodes the key or the value. Returns None for data without a schema.
+Decode = Callable[[Record, Literal["key", "value"]], Decoded | None]
 
 
-def no_schema(data: bytes | None) -> None:
+def no_schema(record: Record, side: str) -> None:
     """The decoder without a schema registry."""
+
+
+def record_line(topic: str, partition: int, record: Record, decode: Decode) -> str:
+    """The JSON of `record_object` with its topic and partition. Numbers in data with a schema keep their digits."""
+    fields = {"topic": topic, "partition": partition, **record_object(record, decode)}
+    has_schema = "value_schema" in fields or "key_schema" in fields
+    return write_exactly(fields) if has_schema else json.dumps(fields, ensure_ascii=False)
 
 
 def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
@@ -30,8 +38,8 @@ def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
 
     Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema."""
     fields: dict[str, Any] = {"offset": record.offset, "timestamp": record.timestamp}
-    for name, data in (("key", record.key), ("value", record.value)):
-        fields |= _decoded_fields(name, decode(data)) or _plain_field(name, data)
+    fields |= _decoded_fields("key", decode(record, "key")) or _plain_field("key", record.key)
+    fields |= _decoded_fields("value", decode(record, "value")) or _plain_field("value", record.value)
     fields["headers"] = [{"key": name, **_plain_field("value", value)} for name, value in record.headers]
     return fields
 
@@ -40,10 +48,9 @@ def _decoded_fields(name: str, decoded: Decoded | None) -> dict[str, Any] | None
     if decoded is None:
         return None
     try:
-        # NaN and Infinity are no JSON without quotation marks.
-        return {name: json.loads(decoded.text, parse_constant=str), f"{name}_schema": decoded.schema}
+        return {name: read_exactly(decoded.text), f"{name}_schema": decoded.schema}
     except (ValueError, RecursionError):
-        return None  # other data can begin with the id of a JSON schema
+        return None  # too many digits or levels for Python
 
 
 def _plain_field(name: str, data: bytes | None) -> dict[str, str | None]:

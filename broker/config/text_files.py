@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import codecs
 import json
+from collections.abc import Callable
 from typing import Any
 
 # Far more than a configuration needs. It keeps a wrong path, such as that of a log file, out of the memory.
@@ -47,10 +48,10 @@ def decode_text(data: bytes) -> str:
         raise TextFileError(f"is not UTF-8 text (line {line}): save it in this encoding") from None
 
 
-def parse_json(text: str) -> Any:
+def parse_json(text: str, parse_float: Callable[[str], float] | None = None) -> Any:
     """Like `json.loads`, but an object with two values for one key is an error. Raises ValueError."""
     try:
-        return json.loads(text, object_pairs_hook=_object)
+        return json.loads(text, object_pairs_hook=_object, parse_float=parse_float)
     except RecursionError:
         raise ValueError("it is nested too deeply") from None
 

@@ -1,7 +1,10 @@
 """Writes JSON as Avro.
 
-The value of a union is either written plainly, as `consume` prints it, or with the name of its type, as in Avro's own
-JSON: `"a@b.c"` or `{"string": "a@b.c"}`. Dates, times and decimal numbers are text, or the numbers that Avro stores.
+The value of a union is either written plainly, or with the name of its type, as in Avro's own JSON: `"a@b.c"` or
+`{"string": "a@b.c"}`. A plain value belongs to the first branch that fits. Where a map or a record of the union would
+take the named form, too, there is a third one: `{"@type": "string", "value": "a@b.c"}`.
+
+Dates, times and decimal numbers are text, or the numbers that Avro stores.
 """
 
 from __future__ import annotations
@@ -25,6 +28,8 @@ _UNITS = {"millis": 1000, "micros": 1}
 _NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 # The default context rounds to 28 digits.
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
+DURATION = struct.Struct("<III")
+DURATION_PARTS = ("months", "days", "milliseconds")
 DECIMAL_DIGITS_MAX = 4000
 TEXT_IN_ERRORS_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
@@ -126,11 +131,14 @@ def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place
 
 
 def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
+    if (typed := _typed_branch(schema, value)) is not None:
+        out += encode_varint(typed)
+        return _write(out, schema.branches[typed], value["value"], place)
     failures = []
-    for index, branch in enumerate(schema.branches):
+    for index in _branches_to_try(schema, value):
         part = bytearray()
         try:
-            _write(part, branch, value, place)
+            _write(part, schema.branches[index], value, place)
         except ValueError as error:
             failures.append(error)
             continue
@@ -139,14 +147,59 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> No
         return None
     if isinstance(value, dict) and len(value) == 1:
         [(name, content)] = value.items()
-        for index, branch in enumerate(schema.branches):
-            if name == (branch.name or branch.kind):
-                out += encode_varint(index)
-                return _write(out, branch, content, place)
-    optional = [error for branch, error in zip(schema.branches, failures, strict=True) if branch.kind != "null"]
-    if len(optional) == 1:
-        raise optional[0]
-    raise _unfit(schema, value, place)
+        if (named := _branch_named(schema, name)) is not None:
+            out += encode_varint(named)
+            return _write(out, schema.branches[named], content, place)
+    raise failures[0] if len(failures) == 1 else _unfit(schema, value, place)
+
+
+def in_union(schema: AvroType, index: int, value: Any) -> Any:
+    """The shortest form of a value that is written as this branch of the union."""
+    if _typed_branch(schema, value) is None:
+        order = _branches_to_try(schema, value)
+        if not any(_fits(schema.branches[other], value) for other in order[: order.index(index)]):
+            return value
+    name = schema.branches[index].name or schema.branches[index].kind
+    if any(_fits(branch, {name: value}) for branch in schema.branches):
+        return {"@type": name, "value": value}
+    return {name: value}
+
+
+def _typed_branch(schema: AvroType, value: Any) -> int | None:
+    is_typed = isinstance(value, dict) and value.keys() == {"@type", "value"}
+    return _branch_named(schema, value["@type"]) if is_typed else None
+
+
+def _branch_named(schema: AvroType, name: Any) -> int | None:
+    return next((index for index, each in enumerate(schema.branches) if name == (each.name or each.kind)), None)
+
+
+def _branches_to_try(schema: AvroType, value: Any) -> list[int]:
+    """In the order of the schema, except that those which would change a number come last."""
+    branches = schema.branches
+    indexes = [index for index, each in enumerate(branches) if each.kind != "null" or value is None]
+    if len(indexes) > 1 and _is_number(value):
+        indexes.sort(key=lambda index: _change(branches[index].kind, value))
+    return indexes
+
+
+def _change(kind: str, number: float) -> int:
+    """0 if this kind keeps the number, 1 if it makes a whole number a fraction, more if it rounds."""
+    if kind not in ("float", "double") or number != number:
+        return 0
+    with suppress(OverflowError, InvalidOperation):
+        stored = struct.unpack("<f", struct.pack("<f", float(number)))[0] if kind == "float" else float(number)
+        if Decimal(repr(stored)) == Decimal(str(number)):
+            return int(isinstance(number, int))
+    return 3 if kind == "float" else 2
+
+
+def _fits(schema: AvroType, value: Any) -> bool:
+    try:
+        _write(bytearray(), schema, value, "")
+    except ValueError:
+        return False
+    return True
 
 
 def _stored_number(schema: AvroType, value: Any) -> Any:
@@ -176,6 +229,9 @@ def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
     if logical == "decimal":
         with suppress(InvalidOperation):
             return _decimal_bytes(schema, Decimal(str(value)))
+    if is_duration(schema) and isinstance(value, dict) and value.keys() == set(DURATION_PARTS):
+        with suppress(struct.error):
+            return DURATION.pack(*[value[part] for part in DURATION_PARTS])
     if not isinstance(value, str):
         return None
     try:
@@ -187,6 +243,10 @@ def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
     if logical == "decimal" and abs(int.from_bytes(data, "big", signed=True)) >= 10 ** _precision(schema):
         return None  # probably a mistyped number, such as "12,50"
     return data
+
+
+def is_duration(schema: AvroType) -> bool:
+    return schema.size == DURATION.size and schema.properties.get("logicalType") == "duration"
 
 
 def _decimal_bytes(schema: AvroType, number: Decimal) -> bytes | None:
@@ -202,6 +262,11 @@ def _decimal_bytes(schema: AvroType, number: Decimal) -> bytes | None:
         return digits.to_bytes(size, "big", signed=True)
     except OverflowError:
         return None
+
+
+def decimal_text(schema: AvroType, data: bytes) -> str:
+    """The inverse of `_decimal_bytes`. Raises ValueError if the scale is no number."""
+    return str(Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-_scale(schema), _EXACT))
 
 
 def _precision(schema: AvroType) -> int:
@@ -244,9 +309,10 @@ def _form(schema: AvroType) -> str:
             return f"a number with at most {digits} (precision {precision}, scale {scale})"
         case "string" | "fixed" if logical == "uuid":
             return 'a UUID such as "123e4567-e89b-12d3-a456-426614174000"'
+        case "fixed" if is_duration(schema):
+            return 'months, days and milliseconds, such as {"months": 0, "days": 1, "milliseconds": 0}'
         case "fixed":
-            parts = " (months, days and milliseconds in 4 bytes each, little-endian)" if logical == "duration" else ""
-            return rf"a text of exactly {schema.size} characters from \u0000 to \u00ff, one for each byte{parts}"
+            return rf"a text of exactly {schema.size} characters from \u0000 to \u00ff, one for each byte"
         case "enum":
             return f"one of the symbols {_listed(schema.symbols)}"
         case "record" | "error":

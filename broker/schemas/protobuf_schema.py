@@ -31,6 +31,9 @@ from millstream.broker.schemas.protobuf_text import text_of_descriptor
 COMPILE_TIMEOUT_S = 10.0
 _MAIN_FILE = "schema.proto"
 _WARNING = re.compile(r"^(?:WARNING: All log|W\d{4} |.*: warning: )")
+_META_OPTION = re.compile(r"\(\.?confluent\.\w+_meta\)")
+_UNKNOWN_META = re.compile(f'Option "{_META_OPTION.pattern}')
+_META_IMPORT = re.compile(r"""import (?:\w+ )?["']confluent/meta\.proto""")
 
 _TOKEN = re.compile(
     r"""(?P<skipped>\s+|//[^\n]*|/\*.*?\*/)|"(?:[^"\\\n]|\\.)*"|'(?:[^'\\\n]|\\.)*'|(?P<open>/\*|["'])|"""
@@ -66,13 +69,25 @@ class ProtobufSchema:
 
 def parse_protobuf(text: str, references: Mapping[str, str]) -> ProtobufSchema:
     """`references` are the texts of imported schemas by the name of the import. Raises ValueError with the reason."""
-    descriptor = _decode(text)
+    descriptor = decode_descriptor(text)
     canonical = format_proto(text if descriptor is None else text_of_descriptor(descriptor))
-    files = _compile(canonical, references)
+    try:
+        files = _compile(canonical, references)
+    except ValueError as error:
+        if not _UNKNOWN_META.search(str(error)):
+            raise
+        # Kafka Connect's converter uses Confluent's options without their import, and Confluent's registry accepts it.
+        files = _compile(_with_meta(canonical), {name: _with_meta(each) for name, each in references.items()})
     return ProtobufSchema(canonical, files[_MAIN_FILE], files)
 
 
-def _decode(text: str) -> Any:
+def _with_meta(text: str) -> str:
+    """The import comes last, so that errors keep their line numbers."""
+    is_needed = _META_OPTION.search(text) and not _META_IMPORT.search(text)
+    return f'{text}\nimport "confluent/meta.proto";\n' if is_needed else text
+
+
+def decode_descriptor(text: str) -> Any:
     """The descriptor in `text`, or None if it is the text of a file."""
     try:
         return FileDescriptorProto.FromString(base64.b64decode(text, validate=True))

@@ -10,8 +10,10 @@ from enum import StrEnum
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from millstream.broker.client.exact_json import read_number
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.config.text_files import parse_json
+from millstream.broker.schemas.value_framing import Side, framed, schema_header, with_schema_header
 from millstream.broker.times import looks_like_seconds
 from millstream.protocol.records import Header
 
@@ -70,11 +72,19 @@ def line_parser(
     def parse(line: bytes) -> InputRecord | None:
         if separator is not None and separator not in line and not line.strip():
             return None
+        is_tombstone = tombstones and not line
+        if separator is None and not line.strip() and not is_tombstone and not _has_text_values(encoders):
+            return None
         own_key, value = _split(line, separator)
         key_bytes = _encoded(encoders.key, fixed_key if separator is None else own_key)
         return InputRecord(key_bytes, None if tombstones and not value else _encoded(encoders.value, value))
 
     return parse
+
+
+def _has_text_values(encoders: Encoders) -> bool:
+    """Whether a blank line is a value."""
+    return encoders.value is None or encoders.value.is_for_text
 
 
 def _split(line: bytes, separator: bytes | None) -> tuple[bytes | None, bytes]:
@@ -86,19 +96,16 @@ def _split(line: bytes, separator: bytes | None) -> tuple[bytes | None, bytes]:
     return key, value
 
 
-def _encoded(encode: Encoder | None, data: bytes | None) -> bytes | None:
+def _encoded(encoder: Encoder | None, data: bytes | None) -> bytes | None:
     """`data` is JSON, or a text without quotation marks."""
-    if encode is None or data is None:
+    if encoder is None or data is None:
         return data
     try:
         text = data.decode()
     except UnicodeDecodeError:
         raise InvalidRecord("it is not UTF-8 text, which a value with a schema needs") from None
-    # Imported late: most topics have no schema.
-    from millstream.broker.schemas.value_encoding import encode_text
-
     try:
-        return encode_text(encode, text)
+        return encoder.encode_text(text).with_prefix()
     except ValueError as error:
         raise InvalidRecord(str(error)) from None
 
@@ -108,19 +115,16 @@ def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
     if not line.strip():
         return None
     try:
-        fields = parse_json(line.decode("utf-8", "surrogateescape"))
+        fields = parse_json(line.decode("utf-8", "surrogateescape"), read_number)
         if isinstance(fields, list):
             raise InvalidRecord(ONE_LINE_EACH)
         if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
             raise ValueError('it needs the field "value" or "value_base64"')
         _check_names(fields)
-        return InputRecord(
-            _bytes(fields, "key", encoders.key),
-            _bytes(fields, "value", encoders.value),
-            _headers(fields.get("headers") or []),
-            _integer(fields, "partition"),
-            _time(fields),
-        )
+        headers = _headers(fields.get("headers") or [])
+        key, headers = _side(fields, "key", encoders.key, headers)
+        value, headers = _side(fields, "value", encoders.value, headers)
+        return InputRecord(key, value, headers, _integer(fields, "partition"), _time(fields))
     except json.JSONDecodeError as error:
         from millstream.broker.schemas.value_encoding import json_problem
 
@@ -150,17 +154,39 @@ def _check_names(fields: dict[str, Any]) -> None:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')
 
 
-def _bytes(fields: dict[str, Any], name: str, encode: Encoder | None = None) -> bytes | None:
+def _side(
+    fields: dict[str, Any], side: Side, encoder: Encoder | None, headers: list[Header]
+) -> tuple[bytes | None, list[Header]]:
+    """The key or value, and the headers. If one of them names the schema, it then names the one that was used."""
+    if encoder is None or f"{side}_base64" in fields:
+        return _bytes(fields, side), headers
+    value, read_with = fields.get(side), fields.get(f"{side}_schema")
+    if type(read_with) is not int:
+        read_with = None
+        if value is None or ("offset" in fields and _is_undecoded(value, headers, side)):
+            return _bytes(fields, side), headers
+    try:
+        encoded = encoder.encode(value, read_with)
+    except ValueError as error:
+        if value is None:
+            return None, headers
+        raise InvalidRecord(str(error)) from None
+    if schema_header(headers, side) is None:
+        return encoded.with_prefix(), headers
+    return encoded.data, with_schema_header(headers, side, encoded.header())
+
+
+def _is_undecoded(value: Any, headers: list[Header], side: Side) -> bool:
+    """Whether these are the bytes of data with a schema, which `consume` prints as text if they are UTF-8."""
+    return isinstance(value, str) and framed(value.encode("utf-8", "replace"), headers, side) is not None
+
+
+def _bytes(fields: dict[str, Any], name: str) -> bytes | None:
     if f"{name}_base64" in fields:
         if fields.get(name) is not None:
             raise ValueError(f'"{name}" and "{name}_base64" are both given')
         return _decode_base64(fields[f"{name}_base64"], name)
     text = fields.get(name)
-    if encode is not None and text is not None:
-        try:
-            return encode(text)
-        except ValueError as error:
-            raise InvalidRecord(str(error)) from None
     if not isinstance(text, str | None):
         raise ValueError(f'"{name}" must be text or null; write other JSON as text')
     try:

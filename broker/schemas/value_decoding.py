@@ -1,10 +1,6 @@
-"""Values that were written with a schema of the registry: Avro, Protobuf and JSON.
+"""Reads values that were written with a schema of the registry as JSON: Avro, Protobuf and JSON Schema.
 
-| bytes | content |
-|---|---|
-| 0 | 0 |
-| 1 to 4 | id of the schema |
-| the rest | the value. For Protobuf, the place of its message in the schema comes first |
+value_encoding.py is the inverse: it writes this JSON as the same value of the same type.
 
 Avro and Protobuf need the packages of the extra `schemas`.
 """
@@ -14,32 +10,67 @@ from __future__ import annotations
 import json
 import re
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from datetime import date, datetime, time
-from importlib import import_module
-from io import BytesIO
-from typing import Any
-from urllib.parse import quote
+from typing import NamedTuple
 
-from millstream.protocol.records.varint import read_varint
+import msgspec
 
-PREFIX_BYTES = 5
+from millstream.broker.schemas.value_framing import Framed, SchemaName, Side
+from millstream.broker.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, require_packages
+
 SCHEMAS_MAX = 500
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
-# Limit of the direct and indirect references of a schema.
-REFERENCES_MAX = 100
-_WELL_KNOWN = re.compile(r"google/protobuf/([a-z_]+)\.proto")
-
-# The response of the registry to a path with a query. None if it has no such schema, or did not answer.
-AskRegistry = Callable[[str, str], Awaitable[Any]]
-# Returns a value as JSON. Raises an exception if it was not written with the schema.
-Decoder = Callable[[bytes], str]
+# For the same cause, a reason is only given for so many schemas.
+SCHEMAS_PER_REASON_MAX = 3
+REASONS_MAX = 100
+# The modules with which values of a type are decoded.
+DECODED_WITH = {"AVRO": ("fastavro",), "PROTOBUF": ("google.protobuf",)}
+_SCHEMA_NAME = re.compile(r"schema \d+|schema [0-9a-f-]{36}")
 
 
-# By schema id: the type of the schema (AVRO, PROTOBUF or JSON), and a decoder for its values.
-Schemas = Mapping[int, tuple[str, Decoder]]
+class Reading(NamedTuple):
+    """`text` is the value as JSON. `loss` says what it lacks, if anything.
+
+    `unnamed` is the same without the names of the branches of unions. None if `text` has no such names."""
+
+    text: str
+    unnamed: str | None = None
+    loss: str | None = None
+
+
+# Raises ValueError with a reason that has no part of the value.
+Decode = Callable[[bytes], Reading]
+
+
+class Decoder:
+    """Reads the values of one schema. The first one can take long, so do not use it on an event loop."""
+
+    def __init__(self, schema: ValueSchema) -> None:
+        self.schema = schema
+        self.problem: str | None = None
+        self._decode: Decode | None = None
+
+    def read(self, payload: bytes) -> Reading:
+        """Raises ValueError, whose text continues "Values are not decoded: "."""
+        if self._decode is None and self.problem is None:
+            try:
+                self._decode = _decoder_of(self.schema)
+            except Exception as error:  # noqa: BLE001  the packages have many kinds of errors for schemas
+                self.problem = f"the schema {self.schema.id} cannot be used: {error}"
+        if self._decode is None:
+            raise ValueError(self.problem)
+        try:
+            return self._decode(payload)
+        except RecursionError:
+            raise ValueError(f"they have the schema {self.schema.id}, but are nested too deeply") from None
+        except ValueError as error:
+            raise ValueError(f"they name the schema {self.schema.id}, but {error}") from None
+
+
+# None for the names that cannot be looked up, because the cluster has no registry.
+Schemas = Mapping[SchemaName, Decoder | None]
 
 
 class SchemaCache:
@@ -48,154 +79,116 @@ class SchemaCache:
     def __init__(self, ask: AskRegistry | None, timeout_s: float | None = None) -> None:
         self._ask = ask
         self._timeout_s = timeout_s
-        self._decoders: OrderedDict[int, tuple[str, Decoder]] = OrderedDict()
+        self._decoders: OrderedDict[SchemaName, Decoder] = OrderedDict()
 
-    async def load(self, ids: Iterable[int]) -> Schemas:
-        """The schemas with these ids. Unknown ones are missing."""
-        found: dict[int, tuple[str, Decoder]] = {}
+    async def load(self, names: Iterable[SchemaName]) -> Schemas:
+        """The schemas with these names. Unknown ones are missing."""
         if self._ask is None:
-            return found
+            return dict.fromkeys(names)
+        found: dict[SchemaName, Decoder] = {}
         if self._timeout_s is None:
-            await self._find(ids, self._ask, found)
+            await self._find(names, self._ask, found)
             return found
         import asyncio  # late, because commands have no event loop
 
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
-                await self._find(ids, self._ask, found)
+                await self._find(names, self._ask, found)
         return found
 
-    async def _find(self, ids: Iterable[int], ask: AskRegistry, found: dict[int, tuple[str, Decoder]]) -> None:
-        requested = 0
-        for wanted in ids:
-            if wanted not in self._decoders:
-                requested += 1
-                if requested > REQUESTED_MAX:
-                    continue
-                loaded = await self._load(wanted, ask)
-                if loaded is None:
-                    continue
-                self._decoders[wanted] = loaded
+    async def _find(self, names: Iterable[SchemaName], ask: AskRegistry, found: dict[SchemaName, Decoder]) -> None:
+        missing = []
+        for name in names:
+            decoder = self._decoders.get(name)
+            # A problem can pass, such as a reference that the registry did not send.
+            if decoder is None or decoder.problem is not None:
+                missing.append(name)
+            else:
+                found[name] = decoder
+        # Real ids are small, and those that other data seems to have are mostly large.
+        missing.sort(key=lambda name: name if isinstance(name, int) else 0)
+        for name in missing[:REQUESTED_MAX]:
+            schema = await find_schema(ask, name)
+            if schema is not None:
+                found[name] = self._decoders[name] = Decoder(schema)
                 if len(self._decoders) > SCHEMAS_MAX:
                     self._decoders.popitem(last=False)
-            found[wanted] = self._decoders[wanted]
 
-    async def _load(self, number: int, ask: AskRegistry) -> tuple[str, Decoder] | None:
-        schema = await ask(f"/schemas/ids/{number}", "")
-        if schema is None:
-            return None
-        kind = schema.get("schemaType", "AVRO")
-        if kind == "JSON":
-            return kind, bytes.decode
-        form = "format=serialized" if kind == "PROTOBUF" else ""
-        if form:
-            schema = await ask(f"/schemas/ids/{number}", form)
-        references = await find_references(schema, ask, form)
+
+class Outcome(NamedTuple):
+    """`schema` and `reading` are None if the data is not decoded. `note` is a sentence that says why, or what the
+    reading lacks."""
+
+    schema: ValueSchema | None = None
+    reading: Reading | None = None
+    note: str | None = None
+
+
+def decode(data: Framed, side: Side, schemas: Schemas) -> Outcome:
+    decoder = schemas.get(data.schema)
+    if decoder is not None:
         try:
-            return kind, (_protobuf if kind == "PROTOBUF" else _avro)(schema["schema"], references)
-        except Exception:  # noqa: BLE001  a package is missing, or it refuses a schema that others accept
-            return None
+            reading = decoder.read(data.payload)
+        except ValueError as error:
+            reason = str(error).rstrip(".")
+        else:
+            note = reading.loss and f"Some {side}s with the schema {decoder.schema.id} {reading.loss}."
+            return Outcome(decoder.schema, reading, note)
+    elif data.schema not in schemas:
+        reason = f"they seem to name the schema {data.schema}, which the registry does not have or did not send"
+    elif side == "key" and not data.is_in_header:
+        return Outcome()  # probably a number
+    else:
+        reason = "they seem to name a schema, but this cluster has no registry (schema.registry.enable)"
+    return Outcome(note=f"Some {side}s are not decoded: {reason}.")
 
 
-def schema_ids(contents: Iterable[bytes | None]) -> set[int]:
-    return {number for data in contents if (number := schema_id(data)) is not None}
+class Reasons:
+    """Remembers the notes about values, so that each one is given once."""
+
+    def __init__(self) -> None:
+        self._given: dict[str, set[str]] = {}
+
+    def is_new(self, note: str) -> bool:
+        reason = _SCHEMA_NAME.sub("", note)
+        if reason not in self._given and len(self._given) >= REASONS_MAX:
+            return False
+        given = self._given.setdefault(reason, set())
+        if note in given or len(given) >= SCHEMAS_PER_REASON_MAX:
+            return False
+        given.add(note)
+        return True
 
 
-def schema_id(data: bytes | None) -> int | None:
-    """None if the data has no id. Other data can also begin with these bytes, so decoding may fail."""
-    if data is None or len(data) <= PREFIX_BYTES or data[0]:
-        return None
-    return int.from_bytes(data[1:PREFIX_BYTES], "big")
+def _decoder_of(schema: ValueSchema) -> Decode:
+    require_packages(schema.type, DECODED_WITH)
+    if schema.type == "JSON":
+        return _read_json
+    if schema.type == "PROTOBUF":
+        from millstream.broker.schemas.protobuf_values import ProtobufValues
+
+        messages = ProtobufValues(schema.text, schema.references)
+
+        def read_message(payload: bytes) -> Reading:
+            value, is_complete = messages.read(payload)
+            loss = None if is_complete else "have fields that the schema lacks, which are not shown"
+            return Reading(json.dumps(value, indent=2), loss=loss)
+
+        return read_message
+    from millstream.broker.schemas.avro_decoding import AvroReader
+    from millstream.broker.schemas.avro_schema import parse_avro
+
+    reader = AvroReader(parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root)
+    return lambda payload: Reading(*reader.read(payload))
 
 
-async def find_references(schema: Mapping[str, Any], ask: AskRegistry, form: str = "") -> dict[str, str]:
-    """The texts of all references by name. Each one comes after those that it refers to."""
-    found: dict[str, str] = {}
-
-    async def add(references: Iterable[Mapping[str, Any]]) -> None:
-        for each in references:
-            if each["name"] in found or len(found) >= REFERENCES_MAX:
-                continue
-            path = f"/subjects/{quote(each['subject'], safe='')}/versions/{each['version']}"
-            referred = await ask(path, form)
-            if referred is not None:
-                await add(referred.get("references", ()))
-                found[each["name"]] = referred["schema"]
-
-    await add(schema.get("references", ()))
-    return found
-
-
-def _avro(text: str, references: Mapping[str, str]) -> Decoder:
-    from fastavro import parse_schema, schemaless_reader
-
-    named: dict[str, Any] = {}
-    for reference in references.values():
-        parse_schema(json.loads(reference), named_schemas=named)
-    schema = parse_schema(json.loads(text), named_schemas=named)
-
-    def decode(data: bytes) -> str:
-        stream = BytesIO(data)
-        value = schemaless_reader(stream, schema, None)
-        if stream.read(1):
-            raise ValueError("there is more data than the schema describes")
-        return json.dumps(value, ensure_ascii=False, default=_plain)
-
-    return decode
-
-
-def _plain(value: object) -> str:
-    if isinstance(value, bytes):
-        return value.decode("latin-1")  # as in Avro's own JSON
-    return value.isoformat() if isinstance(value, datetime | date | time) else str(value)
-
-
-def _protobuf(descriptor: str, references: Mapping[str, str]) -> Decoder:
-    from base64 import b64decode
-
-    from google.protobuf.descriptor_pb2 import FileDescriptorProto
-    from google.protobuf.descriptor_pool import DescriptorPool
-    from google.protobuf.json_format import MessageToJson
-    from google.protobuf.message_factory import GetMessageClass
-
-    pool = DescriptorPool()
-    added: set[str] = set()
-
-    def add(file: Any) -> None:
-        for name in file.dependency:
-            known = _WELL_KNOWN.fullmatch(name)
-            if known is not None and name not in added:
-                module = import_module(f"google.protobuf.{known[1]}_pb2")
-                add(FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb))
-        if file.name not in added:
-            added.add(file.name)
-            pool.Add(file)
-
-    for name, text in references.items():
-        file = FileDescriptorProto.FromString(b64decode(text))
-        file.name = name
-        add(file)
-    main = FileDescriptorProto.FromString(b64decode(descriptor))
-    add(main)
-    messages = list(pool.FindFileByName(main.name).message_types_by_name.values())
-
-    def decode(data: bytes) -> str:
-        indexes, position = _message_indexes(data)
-        message = messages[indexes[0]]
-        for index in indexes[1:]:
-            message = message.nested_types[index]
-        value = GetMessageClass(message).FromString(data[position:])
-        # proto3 does not write fields that are 0, false or empty, but readers get these values.
-        return str(MessageToJson(value, preserving_proto_field_name=True, always_print_fields_with_no_presence=True))
-
-    return decode
-
-
-def _message_indexes(data: bytes) -> tuple[list[int], int]:
-    """The place of a message: its index in the file, then in the message around it. Also where the value begins."""
-    count, position = read_varint(data, 0)
-    indexes = []
-    for _ in range(min(count, len(data))):
-        index, position = read_varint(data, position)
-        indexes.append(index)
-    return indexes or [0], position
+def _read_json(payload: bytes) -> Reading:
+    try:
+        text = payload.decode()
+        try:
+            msgspec.json.decode(payload, type=msgspec.Raw)  # builds no objects
+        except msgspec.DecodeError:
+            json.loads(text)  # also accepts NaN, which Python's serializer writes
+    except ValueError:
+        raise ValueError("are not JSON") from None
+    return Reading(text)

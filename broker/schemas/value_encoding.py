@@ -1,4 +1,4 @@
-"""Writes JSON with a schema of the registry, in the format that value_decoding.py describes.
+"""Writes JSON with a schema of the registry. It is the inverse of value_decoding.py.
 
 Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas`.
 """
@@ -7,75 +7,91 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from importlib.util import find_spec
-from typing import Any
-from urllib.parse import quote
+from contextlib import suppress
+from typing import Any, NamedTuple
 
+from millstream.broker.client.exact_json import read_number, write_exactly
 from millstream.broker.config.text_files import parse_json
-from millstream.broker.schemas.value_decoding import PREFIX_BYTES, AskRegistry, find_references
+from millstream.broker.schemas.value_framing import name_bytes
+from millstream.broker.schemas.value_schemas import ValueSchema, require_packages
 
-# Returns the bytes for a value of JSON. Raises ValueError, which says what does not match.
-Encoder = Callable[[Any], bytes]
-
+# How many other versions of its subject an encoder looks for.
+VERSIONS_MAX = 1000
 _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
-_PACKAGES = {"google.protobuf": "protobuf", "grpc_tools": "grpcio-tools"}
-_FIRST_MESSAGE = b"\0"
 
 
-@dataclass(frozen=True, slots=True)
-class WriterSchema:
-    """`references`: the texts of the schemas that it refers to, by name."""
+class Encoded(NamedTuple):
+    """`place` is that of a Protobuf message in its schema, and empty for the other types."""
 
-    id: int
-    type: str
-    text: str
-    references: Mapping[str, str]
+    schema: ValueSchema
+    place: bytes
+    data: bytes
 
+    def with_prefix(self) -> bytes:
+        return name_bytes(self.schema.id) + self.place + self.data
 
-async def find_schema(ask: AskRegistry, wanted: str | int) -> WriterSchema | None:
-    """The latest version of a subject, or the schema with an id. None if there is none."""
-    is_id = isinstance(wanted, int)
-    path = f"/schemas/ids/{wanted}" if is_id else f"/subjects/{quote(str(wanted), safe='')}/versions/latest"
-    found = await ask(path, "")
-    if found is None:
-        return None
-    number = wanted if isinstance(wanted, int) else int(found["id"])
-    return WriterSchema(number, found.get("schemaType", "AVRO"), found["schema"], await find_references(found, ask))
+    def header(self) -> bytes:
+        """For a record that has `data` without a prefix."""
+        return name_bytes(self.schema.guid or self.schema.id) + self.place
 
 
-def encoder_of(schema: WriterSchema) -> Encoder:
-    """Takes long for a large schema. Raises ValueError if the schema cannot be used."""
-    require_packages(schema.type, _MODULES)
-    prefix = b"\0" + schema.id.to_bytes(PREFIX_BYTES - 1, "big")
-    try:
-        encode = {"AVRO": _avro, "JSON": _json, "PROTOBUF": _protobuf}[schema.type](schema.text, schema.references)
-    except (KeyError, ValueError, RecursionError) as error:
-        raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
+class _Format(NamedTuple):
+    """`write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone."""
 
-    def encoded(value: Any) -> bytes:
+    write: Callable[[Any], tuple[bytes, bytes]]
+    is_for_text: bool = False
+
+
+class Encoder:
+    """Writes values with one schema. `find_version` returns the schema with an id, if values may choose it instead.
+
+    Takes long for a large schema. Raises ValueError if the schema cannot be used."""
+
+    def __init__(self, schema: ValueSchema, find_version: Callable[[int], ValueSchema | None] | None = None) -> None:
+        require_packages(schema.type, _MODULES)
         try:
-            return prefix + encode(value)
+            format_of = {"AVRO": _avro, "JSON": _json, "PROTOBUF": _protobuf}[schema.type]
+            self._write, self.is_for_text = format_of(schema.text, schema.references)
+        except (KeyError, ValueError, RecursionError) as error:
+            raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
+        self._schema = schema
+        self._find_version = find_version
+        self._versions: dict[int, Encoder | None] = {schema.id: None}
+
+    def encode(self, value: Any, read_with: int | None = None) -> Encoded:
+        """`read_with` is the id of the schema that the value had. It keeps that one if it may, and if it still fits.
+
+        Raises ValueError, which says what does not match."""
+        if read_with is not None:
+            with suppress(ValueError):
+                if (version := self._version(read_with)) is not None:
+                    return version.encode(value)
+        try:
+            return Encoded(self._schema, *self._write(value))
         except (ValueError, RecursionError) as error:
-            raise ValueError(f"it does not match the schema {schema.id}: {error}") from None
+            raise ValueError(f"it does not match the schema {self._schema.id}: {error}") from None
 
-    return encoded
+    def encode_text(self, text: str) -> Encoded:
+        """`text` is JSON, or a text without quotation marks. Raises ValueError."""
+        try:
+            value = parse_json(text, read_number)
+        except ValueError as error:
+            if text.lstrip()[:1] in ("{", "[", '"'):
+                raise ValueError(json_problem(error)) from None
+            value = text
+        try:
+            return self.encode(value)
+        except ValueError:
+            if isinstance(value, str | list | dict):
+                raise
+            return self.encode(text)  # such as the key 7 of the type string
 
-
-def encode_text(encode: Encoder, text: str) -> bytes:
-    """`text` is JSON, or a text without quotation marks. Raises ValueError."""
-    try:
-        value = parse_json(text)
-    except ValueError as error:
-        if text.lstrip()[:1] in ("{", "[", '"'):
-            raise ValueError(json_problem(error)) from None
-        value = text
-    try:
-        return encode(value)
-    except ValueError:
-        if isinstance(value, str | list | dict):
-            raise
-        return encode(text)  # such as the key 7 of the type string
+    def _version(self, number: int) -> Encoder | None:
+        if self._find_version is not None and number not in self._versions and len(self._versions) < VERSIONS_MAX:
+            self._versions[number] = None
+            if (schema := self._find_version(number)) is not None:
+                self._versions[number] = Encoder(schema)
+        return self._versions.get(number)
 
 
 def json_problem(error: ValueError) -> str:
@@ -87,15 +103,16 @@ def json_problem(error: ValueError) -> str:
     return f"it is not valid JSON: {reason}"
 
 
-def _avro(text: str, references: Mapping[str, str]) -> Encoder:
+def _avro(text: str, references: Mapping[str, str]) -> _Format:
     from millstream.broker.schemas.avro_encoding import encode_avro
     from millstream.broker.schemas.avro_schema import parse_avro
 
     schema = parse_avro(text, references.values(), is_new=False, normalize=False).root
-    return lambda value: encode_avro(schema, value)
+    is_for_text = any(each.kind in ("string", "bytes") for each in schema.branches or [schema])
+    return _Format(lambda value: (b"", encode_avro(schema, value)), is_for_text)
 
 
-def _json(text: str, references: Mapping[str, str]) -> Encoder:
+def _json(text: str, references: Mapping[str, str]) -> _Format:
     from urllib.parse import urljoin
 
     from jsonschema.exceptions import ValidationError
@@ -115,56 +132,25 @@ def _json(text: str, references: Mapping[str, str]) -> Encoder:
     listed: Registry[Any] = Registry().with_resources(documents)
     validator = validator_for(schema, default=Draft7Validator)(schema, registry=listed)
 
-    def encode(value: Any) -> bytes:
+    def write(value: Any) -> tuple[bytes, bytes]:
+        try:
+            data = write_exactly(value, (",", ":")).encode()
+        except ValueError:
+            raise ValueError("NaN and Infinity are not numbers of JSON: use null or a text") from None
         try:
             validator.validate(value)
         except ValidationError as error:
             raise ValueError(f"{error.message} (at {error.json_path})") from None
         except Unresolvable as error:
             raise ValueError(f"the schema refers to {error.ref!r}, which it does not list") from None
-        return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode("utf-8", "surrogatepass")
+        except OverflowError:
+            raise ValueError("a number is too large to be checked") from None
+        return b"", data
 
-    return encode
-
-
-def _protobuf(text: str, references: Mapping[str, str]) -> Encoder:
-    """For the first message of the schema."""
-    from google.protobuf.descriptor_pool import DescriptorPool
-    from google.protobuf.json_format import ParseDict, ParseError
-    from google.protobuf.message_factory import GetMessageClass
-
-    from millstream.broker.schemas.protobuf_schema import parse_protobuf
-
-    schema = parse_protobuf(text, references)
-    if not schema.file.message_type:
-        raise ValueError("it has no message")
-    pool = DescriptorPool()
-    for file in schema.files.values():
-        pool.Add(file)
-    messages = pool.FindFileByName(schema.file.name).message_types_by_name
-    message = GetMessageClass(messages[schema.file.message_type[0].name])
-
-    def encode(value: Any) -> bytes:
-        if not isinstance(value, dict):
-            raise ValueError("a message is an object")
-        try:
-            return _FIRST_MESSAGE + bytes(ParseDict(value, message()).SerializeToString())
-        except ParseError as error:
-            raise ValueError(str(error)) from None
-
-    return encode
+    return _Format(write, isinstance(schema, dict) and "string" in str(schema.get("type")))
 
 
-def require_packages(kind: str, needed: Mapping[str, tuple[str, ...]]) -> None:
-    """Raises ValueError if a module that `needed` lists for this type of schema is missing."""
-    for module in needed.get(kind, ()):
-        try:
-            is_installed = find_spec(module) is not None
-        except ModuleNotFoundError:  # its parent is missing
-            is_installed = False
-        if not is_installed:
-            package = _PACKAGES.get(module, module)
-            raise ValueError(
-                f"values with a schema of the type {kind} need the package {package}: run `pip install {package}`, or "
-                "install millstream[schemas]"
-            )
+def _protobuf(text: str, references: Mapping[str, str]) -> _Format:
+    from millstream.broker.schemas.protobuf_values import ProtobufValues
+
+    return _Format(ProtobufValues(text, references).write)

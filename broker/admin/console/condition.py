@@ -8,7 +8,8 @@
 
 Fields can also be compared with `!=`, `<`, `<=`, `>`, `>=`, and `~` for a regular expression. A field alone only has to
 exist. `items[].name` is that of any element. With `&&` between them, all comparisons must be true:
-`total>50 && status!=paid`. Fields are found in JSON, and in values that a schema of the registry decodes.
+`total>50 && status!=paid`. Fields are found in JSON, and in values that a schema of the registry decodes. A path
+can leave out the names of the branches of unions.
 """
 
 from __future__ import annotations
@@ -23,7 +24,9 @@ from typing import Any
 import msgspec
 
 from millstream.broker.admin.console.expressions import Expression
-from millstream.broker.schemas.value_decoding import PREFIX_BYTES, Schemas, schema_id
+from millstream.broker.client.exact_json import read_exactly
+from millstream.broker.schemas.value_decoding import Schemas
+from millstream.broker.schemas.value_framing import framed
 from millstream.protocol.records import Record
 
 _COMPARISON = re.compile(r"(!=|<=|>=|==?|<|>|~)")
@@ -96,22 +99,29 @@ def _with_fields(records: Iterable[Record], wanted: list[_Comparison], schemas: 
     found = []
     for record in records:
         value = record.value
-        schema = schemas.get(schema_id(value) or 0)
+        named = framed(value, record.headers, "value")
+        decoder = None if named is None else schemas.get(named.schema)
         try:
-            if value is not None and schema is not None:
-                _, decode = schema
-                document = msgspec.json.decode(decode(value[PREFIX_BYTES:]))
+            if named is not None and decoder is not None:
+                reading = decoder.read(named.payload)
+                documents = [_document(text) for text in (reading.unnamed, reading.text) if text is not None]
             # Most values without the field need not be decoded.
             elif value is not None and all(name in value for name in names):
-                document = msgspec.json.decode(value)
+                documents = [msgspec.json.decode(value)]
             else:
                 continue
-        # The decoders of the schemas have many kinds of errors.
-        except Exception:  # noqa: BLE001
+        except (ValueError, msgspec.DecodeError, RecursionError):
             continue
-        if all(each.is_true(document) for each in wanted):
+        if all(each.is_true(documents) for each in wanted):
             found.append(record)
     return found
+
+
+def _document(text: str) -> object:
+    try:
+        return msgspec.json.decode(text)
+    except msgspec.DecodeError:
+        return read_exactly(text)  # slower, but it accepts NaN
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,8 +138,12 @@ class _Comparison:
         steps = [_step(found) for found in _STEP.finditer(path.strip().removeprefix("$"))]
         return cls(steps, _has_part(Expression(wanted.strip())) if sign == "~" else _MATCHES[sign], wanted.strip())
 
-    def is_true(self, document: object) -> bool:
-        return any(self.matches(each, self.wanted) for each in _at(document, self.steps))
+    def is_true(self, documents: list[object]) -> bool:
+        """`documents` are forms of one value. The first one that has the path counts."""
+        for document in documents:
+            if values := _at(document, self.steps):
+                return any(self.matches(each, self.wanted) for each in values)
+        return False
 
 
 def _step(found: re.Match[str]) -> str | int | None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
-from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 import msgspec
 
-from millstream.broker.schemas.value_decoding import PREFIX_BYTES, Schemas, schema_id
+from millstream.broker.schemas.value_decoding import Schemas, decode
+from millstream.broker.schemas.value_framing import Side, data_of, framed
+from millstream.protocol.records import Record
 
 # Indentation of deeply nested JSON would grow with the square of its length, and leave no space for it on a phone.
 INDENTED_LEVELS_MAX = 12
@@ -36,27 +37,34 @@ CHOICES = (Format.AUTO, Format.JSON, Format.TEXT, Format.HEX)
 @dataclass(frozen=True, slots=True)
 class Content:
     """`format` is what `text` is, also if another one was requested and is impossible. `size` counts bytes. `schema` is
-    the id of the schema with which the data was decoded."""
+    the id of the schema with which the data was decoded. `note` says why that failed, or what the text lacks."""
 
     format: Format
     text: str | None
     size: int
     is_truncated: bool = False
     schema: int | None = None
+    note: str | None = None
 
 
-def read_content(data: bytes | None, wanted: Format, characters_max: int | None, schemas: Schemas) -> Content:
+def read_side(record: Record, side: Side, wanted: Format, characters_max: int | None, schemas: Schemas) -> Content:
+    """The key or the value, with its schema if it has one. Use it on a worker thread."""
+    data = data_of(record, side)
+    named = framed(data, record.headers, side)
+    if data is None or named is None or wanted not in (Format.AUTO, Format.JSON):
+        return read_content(data, wanted, characters_max)
+    schema, reading, note = decode(named, side, schemas)
+    if schema is None or reading is None:
+        return replace(read_content(data, wanted, characters_max), note=note)
+    text = _document(reading.text, characters_max)
+    shown = text[:characters_max]
+    return Content(Format(schema.type.lower()), shown, len(data), len(shown) < len(text), schema.id, note)
+
+
+def read_content(data: bytes | None, wanted: Format, characters_max: int | None) -> Content:
     """With a `characters_max`, JSON is indented. Without one, it stays as it is."""
     if data is None:
         return Content(Format.NULL, None, 0)
-    schema = schema_id(data)
-    if schema is not None and schema in schemas and wanted in (Format.AUTO, Format.JSON):
-        kind, decode = schemas[schema]
-        # Data without a schema can begin with the same bytes. It is then shown as it is.
-        with suppress(Exception):
-            text = _document(decode(data[PREFIX_BYTES:]), characters_max)
-            shown = text[:characters_max]
-            return Content(Format(kind.lower()), shown, len(data), len(shown) < len(text), schema)
     found, text = _decode(data, wanted, characters_max)
     shown = text[:characters_max]
     return Content(found, shown, len(data), len(shown) < len(text))

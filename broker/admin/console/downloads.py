@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import csv
 import io
-import json
 import re
 from collections.abc import Callable, Sequence
 
 from millstream.broker.admin.console.contents import Content, Format
 from millstream.broker.admin.console.message_section import time_text
 from millstream.broker.admin.console.messages import CompleteMessage, Message
-from millstream.broker.client.record_objects import Decoded, record_object
+from millstream.broker.client.record_objects import Decoded, record_line
 
 CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
 # Without it, Excel does not read UTF-8.
@@ -38,14 +37,12 @@ def json_lines(topic: str, messages: Sequence[Message]) -> bytes:
 
 def _json_line(topic: str, message: Message) -> str:
     assert isinstance(message, CompleteMessage)
-    record = message.record
     decoded = {
-        data: Decoded(content.schema, content.text)
-        for data, content in ((record.key, message.key), (record.value, message.value))
+        side: Decoded(content.schema, content.text)
+        for side, content in (("key", message.key), ("value", message.value))
         if content.schema is not None and content.text is not None
     }
-    fields = {"topic": topic, "partition": message.partition, **record_object(record, decoded.get)}
-    return json.dumps(fields, ensure_ascii=False) + "\n"
+    return record_line(topic, message.partition, message.record, lambda _, side: decoded.get(side)) + "\n"
 
 
 def _one_line(document: str) -> str:

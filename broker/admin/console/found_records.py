@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from millstream.broker.admin.console.condition import Condition, Selector
-from millstream.broker.schemas.value_decoding import Schemas, schema_ids
+from millstream.broker.schemas.value_decoding import Schemas
+from millstream.broker.schemas.value_framing import SchemaName, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
 from millstream.protocol.records import (
@@ -71,7 +72,7 @@ class Part:
     size_bytes: int
     found: list[FoundRecord] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
-    schema_ids: set[int] = field(default_factory=set)
+    schema_ids: set[SchemaName] = field(default_factory=set)
     examined: int = 0
     first_ms: int | None = None
     last_ms: int | None = None
@@ -129,7 +130,7 @@ def _add(
     if selection.is_committed_only and transaction is not None:
         return
     if selection.condition is not None and selection.condition.needs_schemas:
-        part.schema_ids |= schema_ids(record.value for record in records)
+        part.schema_ids |= schema_names(records, ("value",))
     if select is not None:
         records = select(records)
     part.found += [FoundRecord(partition, record, transaction) for record in records]

@@ -301,7 +301,7 @@ def _about(content: Content) -> str:
 def content_text(content: Content) -> Html:
     if content.text is None:
         return element("span", "null", class_="null")
-    return element("pre", content.text or "(empty)", tabindex="0")
+    return element("pre", content.text or "(empty)", tabindex="0", title=content.note)
 
 
 def time_text(milliseconds: int) -> str:

@@ -18,7 +18,7 @@ from http import HTTPStatus
 from math import inf
 
 from millstream.broker.admin.console.condition import Condition
-from millstream.broker.admin.console.contents import Content, Format, read_content
+from millstream.broker.admin.console.contents import Content, Format, read_content, read_side
 from millstream.broker.admin.console.found_records import (
     Fetched,
     FoundRecord,
@@ -31,7 +31,8 @@ from millstream.broker.admin.console.topic_client import EARLIEST, QuotaWait, To
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.partition import IsolationLevel
-from millstream.broker.schemas.value_decoding import SchemaCache, Schemas, schema_ids
+from millstream.broker.schemas.value_decoding import Reasons, SchemaCache, Schemas
+from millstream.broker.schemas.value_framing import SchemaName, schema_names
 from millstream.broker.services.end_offsets import LATEST, Connect
 from millstream.broker.text import size_text
 from millstream.protocol.records import Record
@@ -166,7 +167,7 @@ async def read_messages(
     if query.is_download and size_bytes > DOWNLOAD_BYTES_MAX:
         reason = f"these messages have {size_text(size_bytes)}. Show fewer of them, and download those"
         raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
-    known = await schemas.load(schema_ids(data for each in shown for data in (each.record.key, each.record.value)))
+    known = await schemas.load(schema_names(each.record for each in shown))
     return await asyncio.to_thread(reading.result, shown, known)
 
 
@@ -331,9 +332,12 @@ class _Reading:
         if self._is_cut and query.condition is None and len(shown) < query.count:
             self._client.notes.append("These messages are long, so the page has fewer of them.")
         reached = [scan.reached_ms for scan in self._scans if scan.reached_ms is not None]
+        messages = [present(each, query, schemas) for each in shown]
+        reasons = Reasons()
+        notes = [content.note for each in messages for content in (each.key, each.value) if content.note]
         return Messages(
-            messages=[present(each, query, schemas) for each in shown],
-            notes=self._client.notes,
+            messages=messages,
+            notes=[*self._client.notes, *filter(reasons.is_new, notes)],
             examined=self._examined,
             reached_ms=(min if query.is_newest else max)(reached, default=None),
             older=positions_text(before) if has_older else "",
@@ -358,7 +362,7 @@ class Search:
         self._query = query
         self._cache = schemas
         self._schemas: Schemas = {}
-        self._requested: set[int] = set()
+        self._requested: set[SchemaName] = set()
 
     async def find(self, fetched: Fetched, partition: int, first: int, end: int, count_max: int | None = None) -> Part:
         while True:
@@ -369,7 +373,7 @@ class Search:
                 return part
             self._requested |= missing
             loaded = await self._cache.load(missing)
-            if not loaded:
+            if not any(loaded.values()):
                 return part
             self._schemas = {**self._schemas, **loaded}
 
@@ -383,7 +387,7 @@ def present(found: FoundRecord, query: MessageQuery, schemas: Schemas) -> Messag
         offset=record.offset,
         timestamp_ms=record.timestamp,
         transaction=found.transaction,
-        key=read_content(record.key, query.format, characters, schemas),
-        value=read_content(record.value, query.format, characters, schemas),
-        headers=[(name, read_content(value, Format.AUTO, characters, {})) for name, value in record.headers],
+        key=read_side(record, "key", query.format, characters, schemas),
+        value=read_side(record, "value", query.format, characters, schemas),
+        headers=[(name, read_content(value, Format.AUTO, characters)) for name, value in record.headers],
     )

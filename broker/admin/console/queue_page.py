@@ -12,7 +12,7 @@ from http import HTTPStatus
 from itertools import islice
 from typing import TypeVar
 
-from millstream.broker.admin.console.contents import Content, Format, read_content
+from millstream.broker.admin.console.contents import Content, Format, read_side
 from millstream.broker.admin.console.group_views import GroupView
 from millstream.broker.admin.console.html import Html, address, element, join
 from millstream.broker.admin.console.layout import (
@@ -38,7 +38,8 @@ from millstream.broker.event_loop.background import in_worker
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.schemas.value_decoding import SchemaCache, schema_ids
+from millstream.broker.schemas.value_decoding import SchemaCache
+from millstream.broker.schemas.value_framing import schema_names
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_GROUP, READ_TOPIC, WRITE_TOPIC
 from millstream.broker.services import Services
 from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
@@ -128,7 +129,7 @@ class Redriver:
             view.has_more_failed = True
             view.notes.append(f"There may be more failed jobs: {view.dead_letters} could not be read to its end.")
         records = [letter.record for letter in letters[:FAILED_SHOWN]]
-        known = await self._schemas.load(schema_ids(data for each in records for data in (each.key, each.value)))
+        known = await self._schemas.load(schema_names(records))
 
         def present() -> list[FailedJob]:
             return [
@@ -139,8 +140,8 @@ class Redriver:
                     letter.delivery_count,
                     letter.reason,
                     letter.record.timestamp,
-                    read_content(letter.record.key, Format.AUTO, CHARACTERS_MAX, known),
-                    read_content(letter.record.value, Format.AUTO, CHARACTERS_MAX, known),
+                    read_side(letter.record, "key", Format.AUTO, CHARACTERS_MAX, known),
+                    read_side(letter.record, "value", Format.AUTO, CHARACTERS_MAX, known),
                 )
                 for letter in letters[:FAILED_SHOWN]
             ]

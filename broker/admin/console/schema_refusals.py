@@ -15,7 +15,7 @@ from urllib.parse import quote
 
 from millstream.broker.schemas.avro_compatibility import AvroProblem, avro_problems
 from millstream.broker.schemas.avro_schema import AvroType, parse_avro
-from millstream.broker.schemas.value_decoding import AskRegistry, find_references
+from millstream.broker.schemas.value_schemas import AskRegistry, find_references
 
 TYPES = {"AVRO": "Avro", "JSON": "JSON Schema", "PROTOBUF": "Protobuf"}
 REASONS_MAX = 10

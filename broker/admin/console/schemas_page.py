@@ -12,7 +12,7 @@ from millstream.broker.admin.console.html import Html, element
 from millstream.broker.admin.console.layout import filter_field, found_line, page, table
 from millstream.broker.admin.console.subject_page import registration, subject_link
 from millstream.broker.network.http import HttpError
-from millstream.broker.schemas.value_decoding import AskRegistry
+from millstream.broker.schemas.value_schemas import AskRegistry
 
 SUBJECTS_MAX = 200
 # How much of each schema the page shows.

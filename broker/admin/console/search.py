@@ -18,7 +18,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.schemas.value_decoding import AskRegistry
+from millstream.broker.schemas.value_schemas import AskRegistry
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
 from millstream.broker.services.end_offsets import Connect
 from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest

@@ -8,6 +8,7 @@ A key or value is written as one of these:
 | hex | those of hexadecimal digits |
 | schema:SUBJECT | JSON, in the format of the subject's latest schema |
 | id:NUMBER | the same, with the schema that has this id |
+| guid:GUID | the same, with the schema that has this GUID. A header names it, and the data has no prefix |
 """
 
 from __future__ import annotations
@@ -15,11 +16,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from urllib.parse import quote
+from uuid import UUID
 
-from millstream.broker.admin.console.contents import Content, Format, read_content
+from millstream.broker.admin.console.contents import Content, Format, read_content, read_side
 from millstream.broker.admin.console.html import Html, address, element
 from millstream.broker.admin.console.layout import form, labelled, page, partition_field, select
 from millstream.broker.admin.console.line_sending import lines_form
@@ -27,20 +29,34 @@ from millstream.broker.admin.console.messages import CHARACTERS_MAX, read_record
 from millstream.broker.admin.console.parameters import pairs_of, whole_number
 from millstream.broker.admin.console.topic_client import TopicClient
 from millstream.broker.admin.console.visitor import Visitor
+from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.schemas.record_lines import Encoders
-from millstream.broker.schemas.value_decoding import AskRegistry, SchemaCache, Schemas, schema_ids
-from millstream.broker.schemas.value_encoding import Encoder, encode_text, encoder_of, find_schema
+from millstream.broker.schemas.value_decoding import Decoder, SchemaCache, Schemas
+from millstream.broker.schemas.value_encoding import Encoder
+from millstream.broker.schemas.value_framing import (
+    HEADERS,
+    SIDES,
+    Framed,
+    SchemaName,
+    Side,
+    data_of,
+    framed,
+    schema_names,
+    with_schema_header,
+)
+from millstream.broker.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, find_version
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.services.end_offsets import Connect
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Header, Record, build_batch
 
-TEXT, HEX, SUBJECT, ID = "text", "hex", "schema:", "id:"
+TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
 # Pages with messages are also useful without the registry, so they do not wait longer for it.
 REGISTRY_TIMEOUT_S = 3.0
 SUBJECTS_MAX = 200
+VERSION_TIMEOUT_S = 30.0
 
 Form = Mapping[str, str]
 
@@ -84,16 +100,20 @@ async def new_message(
     if partition is None or offset is None:
         return view
     record = await _existing(visitor, topic, partition, offset, connect)
-    schemas = await cache.load(schema_ids((record.key, record.value)))
-    key, value = [await asyncio.to_thread(_typeable, data, schemas) for data in (record.key, record.value)]
-    view.key, view.key_format = _field(key)
+    schemas = await cache.load(schema_names([record]))
+    (key, view.key_format), (value, view.value_format) = [
+        await asyncio.to_thread(_typeable, record, side, schemas) for side in SIDES
+    ]
+    view.key, view.value = key.text or "", value.text
+    view.notes += [each.note for each in (key, value) if each.note]
     view.keeps_empty_key = record.key == b""
-    view.value, view.value_format = _field(value)
-    if record.value is None:
-        view.value = None
     if key.is_truncated or value.is_truncated:
         view.notes.append("The message is too long for this page, and was cut. Send it again without changes instead.")
+    formats = (view.key_format, view.value_format)
+    written_again = [HEADERS[side] for side, each in zip(SIDES, formats, strict=True) if each.startswith(GUID)]
     for name, data in record.headers:
+        if name in written_again:
+            continue
         text = (data or b"").decode("utf-8", "surrogateescape")
         line = f"{name}:{text}"
         if data is None or not line.isprintable() or pairs_of({"headers": line}, "headers", ":") != [(name, text)]:
@@ -115,19 +135,36 @@ async def _find_schemas(view: NewMessage, ask: AskRegistry) -> None:
     view.subjects = [*view.schemas, *[name for name in names if name not in view.schemas]][:SUBJECTS_MAX]
 
 
-def _typeable(data: bytes | None, schemas: Schemas) -> Content:
-    """Text that a form sends back unchanged. So JSON is not indented: that would be another key."""
-    content = read_content(data, Format.AUTO, CHARACTERS_MAX, schemas)
-    if data is None or content.schema is not None or content.format is Format.HEX:
-        return content
-    return read_content(data, Format.HEX if b"\r" in data else Format.TEXT, CHARACTERS_MAX, schemas)
+def _typeable(record: Record, side: Side, schemas: Schemas) -> tuple[Content, str]:
+    """Text that a form sends back unchanged, and its format. So JSON without a schema is not indented."""
+    data = data_of(record, side)
+    named = framed(data, record.headers, side)
+    decoder = None if named is None else schemas.get(named.schema)
+    content = read_side(record, side, Format.AUTO, CHARACTERS_MAX, schemas)
+    note = content.note
+    if named is not None and decoder is not None and content.schema is not None:
+        if content.is_truncated or _is_written_back(named, side, decoder):
+            guid = decoder.schema.guid
+            return content, f"{GUID}{guid}" if named.is_in_header and guid else f"{ID}{content.schema}"
+        note = f"The {side} is shown as bytes, because writing it from JSON would change it."
+    is_text = content.schema is None and content.format is not Format.HEX and b"\r" not in (data or b"")
+    content = read_content(data, Format.TEXT if is_text else Format.HEX, CHARACTERS_MAX)
+    return replace(content, note=note), HEX if content.format is Format.HEX else TEXT
 
 
-def _field(content: Content) -> tuple[str, str]:
-    """The text of a field, and its format."""
-    if content.schema is not None:
-        return content.text or "", f"{ID}{content.schema}"
-    return content.text or "", HEX if content.format is Format.HEX else TEXT
+def _is_written_back(data: Framed, side: Side, decoder: Decoder) -> bool:
+    """Whether its JSON gives the same value. A key needs the same bytes, which partitions and compaction compare."""
+    try:
+        reading = decoder.read(data.payload)
+        encoded = Encoder(decoder.schema).encode_text(reading.text)
+        payload = encoded.place + encoded.data
+        if payload == data.payload:
+            return True
+        if side == "key" or reading.loss:
+            return False
+        return bool(read_exactly(decoder.read(payload).text) == read_exactly(reading.text))
+    except (ValueError, RecursionError):
+        return False
 
 
 def sending_page(view: NewMessage) -> Html:
@@ -136,6 +173,8 @@ def sending_page(view: NewMessage) -> Html:
         choices = [(TEXT, "Text"), *bytes_of_one]
         if chosen.startswith(ID):
             choices.append((chosen, f"JSON with the schema {chosen.removeprefix(ID)}"))
+        elif chosen.startswith(GUID):
+            choices.append((chosen, "JSON with the schema of the original, named in a header"))
         choices += [(SUBJECT + subject, f"JSON for {subject}") for subject in view.subjects]
         return labelled(f"{part.capitalize()} written as", select(f"{part}_format", choices, chosen))
 
@@ -197,11 +236,20 @@ async def send_message(
     if form.get("is_null") and form.get("value", "").strip() and "value_format" in form:
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
-    key = await _content(visitor, form, "key", ask) or (b"" if form.get("keeps_empty_key") else None)
-    value = None if form.get("is_null") else await _content(visitor, form, "value", ask)
     headers: list[Header] = [
         (name, text.encode("utf-8", "surrogateescape")) for name, text in pairs_of(form, "headers", ":")
     ]
+    key: bytes | None
+    value = None
+    key, key_header = await _content(visitor, form, "key", ask)
+    if key_header is not None:
+        headers = with_schema_header(headers, "key", key_header)
+    elif not key and not form.get("keeps_empty_key"):
+        key = None
+    if not form.get("is_null"):
+        value, value_header = await _content(visitor, form, "value", ask)
+        if value_header is not None:
+            headers = with_schema_header(headers, "value", value_header)
     return await _produce(visitor, topic, key, value, headers, connect, whole_number(form, "partition"))
 
 
@@ -254,39 +302,62 @@ async def _produce(
     return partition, offset
 
 
-async def _content(visitor: Visitor, form: Form, name: str, ask: AskRegistry | None) -> bytes:
+async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | None) -> tuple[bytes, bytes | None]:
+    """The data, and the header that names its schema, if it needs one."""
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
     written_as = form.get(f"{name}_format") or form.get("format") or TEXT
     if written_as == TEXT:
-        return text.encode("utf-8", "surrogateescape")
+        return text.encode("utf-8", "surrogateescape"), None
     if written_as == HEX:
         with suppress(ValueError):
-            return bytes.fromhex(text)
+            return bytes.fromhex(text), None
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} is not hexadecimal. Type two digits for each byte: 00 ff")
     if name == "key" and not text.strip():
-        return b""
+        return b"", None
     try:
-        encode = await _find_encoder(visitor, written_as, ask)
+        encoder = await _find_encoder(visitor, written_as, ask)
         text.encode()  # raises UnicodeEncodeError, which is a ValueError, for other bytes
-        return await asyncio.to_thread(encode_text, encode, text)
+        encoded = await asyncio.to_thread(encoder.encode_text, text)
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} was not sent: {error}") from None
+    return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
 
 
 async def _find_encoder(visitor: Visitor, written_as: str, ask: AskRegistry | None) -> Encoder:
     """For a schema. Raises ValueError if it cannot be used."""
-    subject, number = written_as.removeprefix(SUBJECT), written_as.removeprefix(ID)
-    is_id = written_as.startswith(ID) and number.isdecimal()
-    if not (is_id or written_as.startswith(SUBJECT)):
-        raise ValueError(f"{written_as} is no format. Use text, hex, schema:SUBJECT or id:NUMBER")
+    wanted = _wanted_schema(written_as)
     if ask is None:
         raise ValueError("this cluster has no schema registry (schema.registry.enable)")
     visitor.require(READ_TOPIC, SCHEMAS)
-    schema = await find_schema(ask, int(number) if is_id else subject)
+    schema = await find_schema(ask, wanted)
     if schema is None:
-        raise ValueError(f"there is no schema {number}" if is_id else f"there is no subject {subject}")
-    return await asyncio.to_thread(encoder_of, schema)
+        raise ValueError(f"there is no {'subject' if isinstance(wanted, str) else 'schema'} {wanted}")
+    loop = asyncio.get_running_loop()
+
+    def version(number: int) -> ValueSchema | None:
+        """Runs on a worker thread."""
+        finding = asyncio.run_coroutine_threadsafe(find_version(ask, str(wanted), number), loop)
+        try:
+            return finding.result(VERSION_TIMEOUT_S)
+        except TimeoutError:
+            finding.cancel()
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "nothing was sent: the registry does not answer") from None
+
+    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None)
+
+
+def _wanted_schema(written_as: str) -> str | SchemaName:
+    """A subject, an id or a GUID. Raises ValueError."""
+    name = written_as.partition(":")[2]
+    if written_as.startswith(SUBJECT):
+        return name
+    if written_as.startswith(ID) and name.isdecimal():
+        return int(name)
+    if written_as.startswith(GUID):
+        with suppress(ValueError):
+            return UUID(name)
+    raise ValueError(f"{written_as} is no format. Use text, hex, schema:SUBJECT or id:NUMBER, or guid:GUID")
 
 
 async def line_encoders(visitor: Visitor, form: Form, ask: AskRegistry | None) -> Encoders:

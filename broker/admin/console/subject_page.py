@@ -18,7 +18,7 @@ from millstream.broker.admin.console.visitor import Visitor
 from millstream.broker.admin.sources import CallRegistry
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network.http import HttpError
-from millstream.broker.schemas.value_decoding import AskRegistry
+from millstream.broker.schemas.value_schemas import AskRegistry
 from millstream.broker.security import WRITE_TOPIC
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")

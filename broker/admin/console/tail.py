@@ -20,7 +20,8 @@ from millstream.broker.admin.console.message_section import message_row
 from millstream.broker.admin.console.messages import MessageQuery, Search, positions_text, present
 from millstream.broker.admin.console.topic_client import EARLIEST, QuotaWait, TopicClient
 from millstream.broker.metadata import TopicImage
-from millstream.broker.schemas.value_decoding import SchemaCache, Schemas, schema_ids
+from millstream.broker.schemas.value_decoding import SchemaCache, Schemas
+from millstream.broker.schemas.value_framing import schema_names
 from millstream.broker.services.end_offsets import LATEST, Connect
 from millstream.protocol.errors import KafkaError
 
@@ -64,9 +65,7 @@ async def follow(
             skipped += left_out
             idle = 0 if found or left_out else idle + 1
             if not idle:
-                known = await schemas.load(
-                    schema_ids(data for each in found for data in (each.record.key, each.record.value))
-                )
+                known = await schemas.load(schema_names(each.record for each in found))
                 yield await asyncio.to_thread(
                     _event, topic.name, found, query, skipped, known, positions_text(positions)
                 )
