@@ -28,19 +28,18 @@ from millstream.broker.log.batch_cleaning import (
     OffsetMap,
     clean_batch,
 )
-from millstream.broker.log.compaction_swap import CLEANED_SUFFIX, begin_swap, finish_swap
+from millstream.broker.log.compaction_swap import (
+    CLEANED_SUFFIX,
+    begin_swap,
+    complete_cleaned,
+    finish_swap,
+    remove_cleaned,
+)
 from millstream.broker.log.disk import Buffer, Disk
-from millstream.broker.log.indexes import encode_aborted
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.segment import (
-    INDEX_SUFFIX,
-    LOG_SUFFIX,
     RELATIVE_OFFSET_MAX,
-    SEGMENT_SUFFIXES,
-    TIME_INDEX_SUFFIX,
-    TRANSACTION_INDEX_SUFFIX,
     Segment,
-    build_indexes,
     scan_headers,
     verified_batches,
 )
@@ -252,10 +251,8 @@ class Compaction:
             yield group, self._segment_ends[len(self._segments) - 1]
 
     def _clean(self, disk: Disk, group: _Group, rules: CleaningRules, transactions: CleanedTransactions) -> None:
-        stem = group.segments[0].stem
-        cleaned_path = stem + LOG_SUFFIX + CLEANED_SUFFIX
-        for suffix in SEGMENT_SUFFIXES:
-            disk.remove(stem + suffix + CLEANED_SUFFIX)
+        cleaned_path = group.segments[0].log_path + CLEANED_SUFFIX
+        remove_cleaned(disk, group.segments[0])
         disk.create(cleaned_path)
         gathered: list[Buffer] = []
         size = 0
@@ -279,23 +276,7 @@ class Compaction:
                     gathered, size = [], 0
         if gathered:
             disk.append(cleaned_path, gathered)
-        # Records without timestamps expire by the file's modification time; see Segment.age_timestamp.
-        disk.set_modified_ms(cleaned_path, disk.modified_ms(group.segments[-1].log_path))
-        disk.sync(cleaned_path)
-        # The name of the `.log` file must be durable before those of its indexes: indexes without it count as
-        # leftovers.
-        disk.sync_directory(self.log.directory)
-        self._write_indexes(disk, group.segments[0], cleaned_path, encode_aborted(transactions.take_indexed()))
-
-    def _write_indexes(self, disk: Disk, first: Segment, cleaned_path: str, aborted: bytes) -> None:
-        headers = scan_headers(disk, cleaned_path, 0, disk.size(cleaned_path))
-        offsets, times, _ = build_indexes(headers, first.base_offset, self._config.index_interval_bytes)
-        contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
-        if aborted or disk.exists(first.stem + TRANSACTION_INDEX_SUFFIX):
-            contents[TRANSACTION_INDEX_SUFFIX] = aborted
-        for suffix, content in contents.items():
-            disk.write_new(first.stem + suffix + CLEANED_SUFFIX, [content])
-            disk.sync(first.stem + suffix + CLEANED_SUFFIX)
+        complete_cleaned(disk, group.segments, transactions.take_indexed(), self._config.index_interval_bytes)
 
     # --- event loop ------------------------------------------------------------------------------------------------
 
@@ -343,8 +324,7 @@ class Compaction:
 
     def _discard(self, disk: Disk) -> None:
         for group in self._groups:
-            for suffix in SEGMENT_SUFFIXES:
-                disk.remove(group.segments[0].stem + suffix + CLEANED_SUFFIX)
+            remove_cleaned(disk, group.segments[0])
 
 
 def _batches(disk: Disk, segment: Segment, start: int, end: int) -> Iterator[tuple[memoryview, BatchHeader]]:

@@ -1,4 +1,4 @@
-"""Atomic replacement of segments by their compacted successor.
+"""Atomic replacement of segments by their compacted or repaired successor.
 
 A crash at any step leaves either the old segments or the new one. The files of the new segment have the base offset of
 the first segment that they replace. They are renamed twice:
@@ -15,12 +15,52 @@ leftovers.
 
 from __future__ import annotations
 
-from millstream.broker.log.disk import Disk
-from millstream.broker.log.segment import LOG_SUFFIX, MARKER_SUFFIX, SEGMENT_SUFFIXES, scan_headers
+from collections.abc import Sequence
+
+from millstream.broker.log.disk import Disk, parent_of
+from millstream.broker.log.indexes import AbortedTransaction, encode_aborted
+from millstream.broker.log.segment import (
+    INDEX_SUFFIX,
+    LOG_SUFFIX,
+    MARKER_SUFFIX,
+    SEGMENT_SUFFIXES,
+    TIME_INDEX_SUFFIX,
+    TRANSACTION_INDEX_SUFFIX,
+    Segment,
+    build_indexes,
+    scan_headers,
+)
 
 CLEANED_SUFFIX = ".cleaned"
 SWAP_SUFFIX = ".swap"
 DAMAGED_SUFFIX = ".damaged"
+
+
+def complete_cleaned(
+    disk: Disk, old: Sequence[Segment], aborted: Sequence[AbortedTransaction], index_interval_bytes: int
+) -> None:
+    """Sync the `.log.cleaned` file that will replace `old`, and write its indexes. The caller syncs their names."""
+    first = old[0]
+    path = first.log_path + CLEANED_SUFFIX
+    # Records without timestamps expire by the file's modification time; see Segment.age_timestamp.
+    disk.set_modified_ms(path, disk.modified_ms(old[-1].log_path))
+    disk.sync(path)
+    # The name of the `.log` file must be durable before those of its indexes: indexes without it count as leftovers.
+    disk.sync_directory(parent_of(path))
+    headers = scan_headers(disk, path, 0, disk.size(path))
+    offsets, times, _ = build_indexes(headers, first.base_offset, index_interval_bytes)
+    contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
+    if aborted or disk.exists(first.stem + TRANSACTION_INDEX_SUFFIX):
+        contents[TRANSACTION_INDEX_SUFFIX] = encode_aborted(aborted)
+    for suffix, content in contents.items():
+        disk.write_new(first.stem + suffix + CLEANED_SUFFIX, [content])
+        disk.sync(first.stem + suffix + CLEANED_SUFFIX)
+
+
+def remove_cleaned(disk: Disk, segment: Segment) -> None:
+    """Remove the `.cleaned` files that have the base offset of `segment`."""
+    for suffix in SEGMENT_SUFFIXES:
+        disk.remove(segment.stem + suffix + CLEANED_SUFFIX)
 
 
 def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[str]:

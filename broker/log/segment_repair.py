@@ -13,20 +13,22 @@ from collections.abc import Sequence
 from dataclasses import replace
 from struct import Struct
 
-from millstream.broker.log.compaction_swap import CLEANED_SUFFIX, begin_swap, finish_swap, keep_damaged
+from millstream.broker.log.compaction_swap import (
+    CLEANED_SUFFIX,
+    begin_swap,
+    complete_cleaned,
+    finish_swap,
+    keep_damaged,
+    remove_cleaned,
+)
 from millstream.broker.log.disk import Buffer, Disk
-from millstream.broker.log.indexes import NO_TIMESTAMP, AbortedTransaction, encode_aborted
+from millstream.broker.log.indexes import NO_TIMESTAMP, AbortedTransaction
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.segment import (
-    INDEX_SUFFIX,
     RELATIVE_OFFSET_MAX,
-    SEGMENT_SUFFIXES,
-    TIME_INDEX_SUFFIX,
-    TRANSACTION_INDEX_SUFFIX,
     Damage,
     Segment,
-    build_indexes,
     scan_headers,
 )
 from millstream.broker.log.segment_check import CHECKED_FROM, ExpectedSegment, SegmentCheck, read_or_zeros
@@ -84,22 +86,11 @@ class NewSegment:
 
     def finish(self, aborted: Sequence[AbortedTransaction]) -> None:
         """Check the file, index it, and make it durable. Raises CorruptionError if it is damaged, too."""
-        disk, stem = self.disk, self.old.stem
+        disk = self.disk
         self._keep_end_offset()
         if damage := SegmentCheck(replace(self.expected, path=self._path, size_bytes=self.size_bytes)).run(disk):
             raise CorruptionError(f"the new copy of {self.old.log_path} is damaged at offset {damage[0].start_offset}")
-        # Records without timestamps expire by the file's modification time.
-        disk.set_modified_ms(self._path, disk.modified_ms(self.old.log_path))
-        disk.sync(self._path)
-        disk.sync_directory(self._log.directory)  # indexes without their `.log` file count as leftovers
-        headers = scan_headers(disk, self._path, 0, self.size_bytes)
-        offsets, times, _ = build_indexes(headers, self.old.base_offset, self._index_interval_bytes)
-        contents = {INDEX_SUFFIX: offsets, TIME_INDEX_SUFFIX: times}
-        if aborted or disk.exists(stem + TRANSACTION_INDEX_SUFFIX):
-            contents[TRANSACTION_INDEX_SUFFIX] = encode_aborted(aborted)
-        for suffix, content in contents.items():
-            disk.write_new(stem + suffix + CLEANED_SUFFIX, [content])
-            disk.sync(stem + suffix + CLEANED_SUFFIX)
+        complete_cleaned(disk, [self.old], aborted, self._index_interval_bytes)
         disk.sync_directory(self._log.directory)
 
     def _keep_end_offset(self) -> None:
@@ -113,8 +104,7 @@ class NewSegment:
             self.append([empty_batch(header)])
 
     def discard(self) -> None:
-        for suffix in SEGMENT_SUFFIXES:
-            self.disk.remove(self.old.stem + suffix + CLEANED_SUFFIX)
+        remove_cleaned(self.disk, self.old)
 
     def swap(self) -> str:
         """Put the new file in place. Returns where the old one is kept, or "" if it was not damaged.
