@@ -31,6 +31,8 @@ _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 DURATION = struct.Struct("<III")
 DURATION_PARTS = ("months", "days", "milliseconds")
 DECIMAL_DIGITS_MAX = 4000
+# How deep a value is compared with the branches of a union. Without a limit, recursive types take exponential time.
+COMPARED_LEVELS_MAX = 6
 TEXT_IN_ERRORS_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
 
@@ -135,7 +137,10 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> No
         out += encode_varint(typed)
         return _write(out, schema.branches[typed], value["value"], place)
     failures = []
-    for index in _branches_to_try(schema, value):
+    indexes = _branches_to_try(schema, value)
+    for index in indexes:
+        if len(indexes) > 1 and isinstance(value, dict | list) and not _may_fit(schema.branches[index], value):
+            continue
         part = bytearray()
         try:
             _write(part, schema.branches[index], value, place)
@@ -150,17 +155,17 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> No
         if (named := _branch_named(schema, name)) is not None:
             out += encode_varint(named)
             return _write(out, schema.branches[named], content, place)
-    raise failures[0] if len(failures) == 1 else _unfit(schema, value, place)
+    raise failures[0] if len(indexes) == 1 else _unfit(schema, value, place)
 
 
 def in_union(schema: AvroType, index: int, value: Any) -> Any:
     """The shortest form of a value that is written as this branch of the union."""
     if _typed_branch(schema, value) is None:
         order = _branches_to_try(schema, value)
-        if not any(_fits(schema.branches[other], value) for other in order[: order.index(index)]):
+        if not any(_may_fit(schema.branches[other], value) for other in order[: order.index(index)]):
             return value
     name = schema.branches[index].name or schema.branches[index].kind
-    if any(_fits(branch, {name: value}) for branch in schema.branches):
+    if any(_may_fit(branch, {name: value}) for branch in schema.branches):
         return {"@type": name, "value": value}
     return {name: value}
 
@@ -194,7 +199,30 @@ def _change(kind: str, number: float) -> int:
     return 3 if kind == "float" else 2
 
 
-def _fits(schema: AvroType, value: Any) -> bool:
+def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) -> bool:
+    """False only if `_write` refuses the value. What lies deeper than `levels` is taken to fit."""
+    if not levels:
+        return True
+    if schema.kind == "union":
+        if _typed_branch(schema, value) is not None:
+            return True
+        if isinstance(value, dict) and len(value) == 1 and _branch_named(schema, *value) is not None:
+            return True
+        return any(_may_fit(schema.branches[each], value, levels) for each in _branches_to_try(schema, value))
+    if schema.items is not None:
+        if not isinstance(value, list if schema.kind == "array" else dict):
+            return False
+        items = value.values() if isinstance(value, dict) else value
+        return all(_may_fit(schema.items, each, levels - 1) for each in items)
+    if schema.kind in ("record", "error"):
+        if not isinstance(value, dict) or not value.keys() <= {each.name for each in schema.fields}:
+            return False
+        return all(
+            _may_fit(each.type, value[each.name], levels - 1) if each.name in value else each.has_default
+            for each in schema.fields
+        )
+    if isinstance(value, dict | list):
+        return is_duration(schema)
     try:
         _write(bytearray(), schema, value, "")
     except ValueError:

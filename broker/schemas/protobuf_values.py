@@ -99,8 +99,10 @@ class ProtobufValues:
         """The place of the message, and its bytes. Raises ValueError."""
         if not isinstance(value, dict):
             raise ValueError("a message is an object")
-        fields = {name: _exact(each) for name, each in value.items() if name != TYPE}
-        message = self._named(value[TYPE]) if TYPE in value else self._implied(fields)
+        fields = _exact(value)
+        # A field can have this name in JSON, too.
+        is_named = TYPE in fields and TYPE not in self._messages[0].names
+        message = self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
         advice = ""
         if message is None:
             message = self._messages[0]

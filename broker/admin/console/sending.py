@@ -6,6 +6,7 @@ A key or value is written as one of these:
 |---|---|
 | text | UTF-8 |
 | hex | those of hexadecimal digits |
+| text:HEADER, hex:HEADER | the same, with these hexadecimal digits in the header that names the schema |
 | schema:SUBJECT | JSON, in the format of the subject's latest schema |
 | id:NUMBER | the same, with the schema that has this id |
 | guid:GUID | the same, with the schema that has this GUID. A header names it, and the data has no prefix |
@@ -14,6 +15,7 @@ A key or value is written as one of these:
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -43,6 +45,7 @@ from millstream.broker.schemas.value_framing import (
     Side,
     data_of,
     framed,
+    schema_header,
     schema_names,
     with_schema_header,
 )
@@ -57,6 +60,7 @@ TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
 REGISTRY_TIMEOUT_S = 3.0
 SUBJECTS_MAX = 200
 VERSION_TIMEOUT_S = 30.0
+_WITH_HEADER = re.compile(f"({TEXT}|{HEX}):((?:[0-9a-f][0-9a-f])+)")
 
 Form = Mapping[str, str]
 
@@ -109,8 +113,8 @@ async def new_message(
     view.keeps_empty_key = record.key == b""
     if key.is_truncated or value.is_truncated:
         view.notes.append("The message is too long for this page, and was cut. Send it again without changes instead.")
-    formats = (view.key_format, view.value_format)
-    written_again = [HEADERS[side] for side, each in zip(SIDES, formats, strict=True) if each.startswith(GUID)]
+    # Their formats write these headers again.
+    written_again = [HEADERS[side] for side in SIDES if _is_named_in_header(record, side)]
     for name, data in record.headers:
         if name in written_again:
             continue
@@ -135,6 +139,11 @@ async def _find_schemas(view: NewMessage, ask: AskRegistry) -> None:
     view.subjects = [*view.schemas, *[name for name in names if name not in view.schemas]][:SUBJECTS_MAX]
 
 
+def _is_named_in_header(record: Record, side: Side) -> bool:
+    named = framed(data_of(record, side), record.headers, side)
+    return named is not None and named.is_in_header
+
+
 def _typeable(record: Record, side: Side, schemas: Schemas) -> tuple[Content, str]:
     """Text that a form sends back unchanged, and its format. So JSON without a schema is not indented."""
     data = data_of(record, side)
@@ -143,28 +152,35 @@ def _typeable(record: Record, side: Side, schemas: Schemas) -> tuple[Content, st
     content = read_side(record, side, Format.AUTO, CHARACTERS_MAX, schemas)
     note = content.note
     if named is not None and decoder is not None and content.schema is not None:
-        if content.is_truncated or _is_written_back(named, side, decoder):
-            guid = decoder.schema.guid
-            return content, f"{GUID}{guid}" if named.is_in_header and guid else f"{ID}{content.schema}"
+        written_as = f"{GUID}{decoder.schema.guid}" if named.is_in_header else f"{ID}{content.schema}"
+        try:
+            if content.is_truncated or _is_written_back(named, side, decoder):
+                return content, written_as
+        except (ValueError, RecursionError) as error:
+            return replace(content, note=f"The {side} must be changed before it is sent: {error}"), written_as
         note = f"The {side} is shown as bytes, because writing it from JSON would change it."
     is_text = content.schema is None and content.format is not Format.HEX and b"\r" not in (data or b"")
     content = read_content(data, Format.TEXT if is_text else Format.HEX, CHARACTERS_MAX)
-    return replace(content, note=note), HEX if content.format is Format.HEX else TEXT
+    written_as = HEX if content.format is Format.HEX else TEXT
+    if named is not None and named.is_in_header:
+        written_as += f":{(schema_header(record.headers, side) or b'').hex()}"
+    return replace(content, note=note), written_as
 
 
 def _is_written_back(data: Framed, side: Side, decoder: Decoder) -> bool:
-    """Whether its JSON gives the same value. A key needs the same bytes, which partitions and compaction compare."""
-    try:
-        reading = decoder.read(data.payload)
-        encoded = Encoder(decoder.schema).encode_text(reading.text)
-        payload = encoded.place + encoded.data
-        if payload == data.payload:
-            return True
-        if side == "key" or reading.loss:
-            return False
-        return bool(read_exactly(decoder.read(payload).text) == read_exactly(reading.text))
-    except (ValueError, RecursionError):
+    """Whether its JSON gives the same value. A key needs the same bytes, which partitions and compaction compare.
+
+    Raises ValueError if the schema refuses the JSON."""
+    reading = decoder.read(data.payload)
+    if reading.loss:
         return False
+    encoded = Encoder(decoder.schema).encode_text(reading.text)
+    payload = encoded.place + encoded.data
+    if payload == data.payload:
+        return True
+    if side == "key" or not data.payload.startswith(encoded.place):
+        return False
+    return bool(read_exactly(decoder.read(payload).text) == read_exactly(reading.text))
 
 
 def sending_page(view: NewMessage) -> Html:
@@ -174,7 +190,10 @@ def sending_page(view: NewMessage) -> Html:
         if chosen.startswith(ID):
             choices.append((chosen, f"JSON with the schema {chosen.removeprefix(ID)}"))
         elif chosen.startswith(GUID):
-            choices.append((chosen, "JSON with the schema of the original, named in a header"))
+            choices.append((chosen, "JSON with the schema of the original"))
+        elif bytes_of_one and (with_header := _WITH_HEADER.fullmatch(chosen)):
+            kind = "Text" if with_header[1] == TEXT else "Hexadecimal"
+            choices.append((chosen, f"{kind}, with the header that names the schema of the original"))
         choices += [(SUBJECT + subject, f"JSON for {subject}") for subject in view.subjects]
         return labelled(f"{part.capitalize()} written as", select(f"{part}_format", choices, chosen))
 
@@ -307,11 +326,14 @@ async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | 
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
     written_as = form.get(f"{name}_format") or form.get("format") or TEXT
+    header = None
+    if with_header := _WITH_HEADER.fullmatch(written_as):
+        written_as, header = with_header[1], bytes.fromhex(with_header[2])
     if written_as == TEXT:
-        return text.encode("utf-8", "surrogateescape"), None
+        return text.encode("utf-8", "surrogateescape"), header
     if written_as == HEX:
         with suppress(ValueError):
-            return bytes.fromhex(text), None
+            return bytes.fromhex(text), header
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} is not hexadecimal. Type two digits for each byte: 00 ff")
     if name == "key" and not text.strip():
         return b"", None

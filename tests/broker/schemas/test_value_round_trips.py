@@ -387,6 +387,56 @@ def test_form_has_the_bytes_where_json_would_change_them(topic: Topic) -> None:
     assert topic.stored() == [Stored(value, key=key)] * 2
 
 
+@pytest.mark.parametrize("is_known", [True, False])
+def test_form_keeps_the_header_of_data_that_it_has_as_bytes(topic: Topic, is_known: bool) -> None:
+    name = topic.register({"type": "object"}, "JSON", "key") if is_known else b"\1" + uuid4().bytes
+    original = Stored(b"plain", (("__key_schema_id", name),), b'{"id": 7}')
+    topic.store(original)
+
+    topic.send_form(0)
+
+    assert topic.stored() == [original] * 2
+
+
+def test_value_that_its_schema_refuses_can_be_corrected_in_the_form(topic: Topic) -> None:
+    topic.store(Stored(topic.register({"required": ["id"]}, "JSON") + b"{}"))
+
+    form = topic.console.view(f"/topics/{topic.name}/send?partition=0&offset=0")
+
+    assert (form["value"], form["value_format"][:3]) == ("{}", "id:")
+    assert "'id' is a required property" in form["notes"][0]
+
+
+def test_deep_value_of_similar_recursive_types_is_read_and_written(topic: Topic) -> None:
+    """Trying each branch to its end would take 2 ** 60 steps."""
+    text = record("Text", next=["null", "Number", "Text"], last="string")
+    prefix = topic.register(record("Number", next=["null", "Number", text], last="long"))
+    original = Stored(prefix + b"\4" * 60 + b"\0" + b"\2a" * 60 + b"\2")
+    topic.store(original)
+
+    topic.produce(topic.consume())
+
+    assert topic.stored() == [original] * 2
+
+
+def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map(topic: Topic) -> None:
+    schema = 'syntax = "proto3"; message A { map<string, string> tags = 1; message B { int32 id = 1; } }'
+    original = Stored(topic.register(schema, "PROTOBUF") + b"\4\0\0\x08\x07")
+    topic.store(original)
+
+    assert topic.consume() == '{"id": 7}\n'
+    topic.send_form(0)
+
+    assert topic.stored() == [original] * 2
+
+
+def test_field_of_protobuf_can_be_named_like_the_type(topic: Topic) -> None:
+    topic.register('syntax = "proto3"; message A { string kind = 1 [json_name = "@type"]; }', "PROTOBUF")
+    topic.produce('{"@type": "Person"}')
+
+    assert topic.consume() == '{"kind": "Person"}\n'
+
+
 def test_values_are_read_after_their_references_are_deleted(topic: Topic) -> None:
     topic.register(record("City", name="string"), side="city")
     topic.register(record(city="City"), references=[SchemaReference("City", f"{topic.name}-city", 1)])
