@@ -57,12 +57,12 @@ async def main(arguments: argparse.Namespace) -> int:
             if verdict.anomalies:
                 failures += 1
                 print(f"{verdict.explanation()}\nSee {directory}", file=sys.stderr, flush=True)
-            else:
+            elif not arguments.keep:
                 shutil.rmtree(directory)
     finally:
         for client in clients:
             await client.stop()
-    if not failures:
+    if not failures and not arguments.keep:
         shutil.rmtree(home)
     return 1 if failures else 0
 
@@ -113,6 +113,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--without", type=features, metavar="NAMES", default=[], help="features to omit")
     add("--command", type=shlex.split, default=Broker.command, help="the command of Millstream")
     add("--kafka", metavar="VERSION", help="run Apache Kafka instead")
+    add("--keep", action="store_true", help="also keep the directories of valid seeds")
     add("--directory", type=Path, help="parent of the directories of the seeds")
     return parser.parse_args()
 
