@@ -176,7 +176,7 @@ class Cluster:
         for node in self.nodes:
             node.start()
             for index in range(PROCESSES_MAX):
-                await self.proxy.listen(node.proxy_port + index, node.client_port + index)
+                self.proxy.forward(node.proxy_port + index, node.client_port + index)
 
     async def close(self) -> None:
         for node in self.nodes:

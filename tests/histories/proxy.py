@@ -5,9 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
-from functools import partial
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +15,7 @@ from millstream.protocol import ApiKey, ErrorCode, decode, encode
 from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages import REQUESTS, RESPONSES
 
+PROBE_S = 0.3
 SIZE = struct.Struct(">i")
 # API key, version, correlation id.
 HEAD = struct.Struct(">hhi")
@@ -42,28 +42,44 @@ class Proxy:
     def __init__(self) -> None:
         self.disturb: Disturb | None = None
         self.delayed_requests = 0
-        self._servers: list[asyncio.Server] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def listen(self, port: int, target_port: int) -> None:
-        self._servers.append(await asyncio.start_server(partial(self._accept, target_port), "127.0.0.1", port))
+    def forward(self, port: int, target_port: int) -> None:
+        self._start(self._listen(port, target_port))
 
     async def close(self) -> None:
-        for server in self._servers:
-            server.close()
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _accept(self, target_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        task = asyncio.create_task(self._serve(target_port, reader, writer))
+    def _start(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _serve(self, target_port: int, requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+    async def _listen(self, port: int, target_port: int) -> None:
+        """Only while the broker does. Clients treat a refused connection differently from one that is closed."""
+        refused = asyncio.Event()
+
+        def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            self._start(self._serve(target_port, refused, reader, writer))
+
+        while True:
+            await asyncio.sleep(PROBE_S)
+            with contextlib.suppress(OSError):
+                (await asyncio.open_connection("127.0.0.1", target_port))[1].close()
+                refused.clear()
+                with contextlib.closing(await asyncio.start_server(accept, "127.0.0.1", port)):
+                    await refused.wait()
+
+    async def _serve(self, target_port: int, refused: asyncio.Event, requests, client) -> None:
         replaced: dict[bytes, bytes] = {}
         with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
-            responses, broker = await asyncio.open_connection("127.0.0.1", target_port)
+            try:
+                responses, broker = await asyncio.open_connection("127.0.0.1", target_port)
+            except OSError:
+                refused.set()
+                raise
             responding = asyncio.create_task(_pass_responses(responses, client, replaced))
             try:
                 await self._pass_requests(requests, client, broker, replaced)
