@@ -127,7 +127,8 @@ def _request_in(frame: bytes) -> Any:
 
 def _has_first_batch(frame: bytes) -> bool:
     partitions = [each for topic in _request_in(frame).topic_data for each in topic.partition_data]
-    return any(BASE_SEQUENCE.unpack_from(each.records) == (0,) for each in partitions)
+    # franz-go sends no records for a batch that has failed since it built the request.
+    return any(each.records and BASE_SEQUENCE.unpack_from(each.records) == (0,) for each in partitions)
 
 
 def _refusal(frame: bytes, error: ErrorCode) -> bytes:
