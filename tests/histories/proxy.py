@@ -19,7 +19,8 @@ PROBE_S = 0.3
 SIZE = struct.Struct(">i")
 # API key, version, correlation id.
 HEAD = struct.Struct(">hhi")
-BASE_SEQUENCE = struct.Struct(">53xi")
+# In a batch: producer id, epoch, base sequence.
+PRODUCER = struct.Struct(">43xqhi")
 
 
 @dataclass(frozen=True)
@@ -34,8 +35,8 @@ class Disturbance:
     disconnects: bool = False
 
 
-# Gets the API, its version, and whether the request has the first batch of a producer for a partition.
-Disturb = Callable[[int, int, bool], Disturbance | None]
+# Gets the API, its version, and something that identifies each first batch of a producer in the request.
+Disturb = Callable[[int, int, frozenset[object]], Disturbance | None]
 
 
 class Proxy:
@@ -91,7 +92,8 @@ class Proxy:
         while True:
             frame = await _read_frame(requests)
             key, version, correlation_id = HEAD.unpack_from(frame)
-            disturbance = self.disturb and self.disturb(key, version, key == ApiKey.PRODUCE and _has_first_batch(frame))
+            first_batches = _first_batches_in(frame) if self.disturb and key == ApiKey.PRODUCE else frozenset()
+            disturbance = self.disturb and self.disturb(key, version, first_batches)
             if disturbance:
                 if disturbance.disconnects:
                     client.close()
@@ -125,10 +127,15 @@ def _request_in(frame: bytes) -> Any:
     return decode(REQUESTS[ApiKey(header.api_key)], header.api_version, frame[position:])
 
 
-def _has_first_batch(frame: bytes) -> bool:
-    partitions = [each for topic in _request_in(frame).topic_data for each in topic.partition_data]
+def _first_batches_in(frame: bytes) -> frozenset[object]:
     # franz-go sends no records for a batch that has failed since it built the request.
-    return any(each.records and BASE_SEQUENCE.unpack_from(each.records) == (0,) for each in partitions)
+    batches = [
+        (topic.name, topic.topic_id, each.index, *PRODUCER.unpack_from(each.records))
+        for topic in _request_in(frame).topic_data
+        for each in topic.partition_data
+        if each.records
+    ]
+    return frozenset(batch for batch in batches if batch[-1] == 0 and batch[-3] >= 0)
 
 
 def _refusal(frame: bytes, error: ErrorCode) -> bytes:

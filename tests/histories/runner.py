@@ -102,13 +102,15 @@ async def _limited(kind: str, seconds: float, coroutines: list) -> None:
 
 
 async def _end(run: Run, seconds: float) -> None:
-    """On a busy computer, the run takes longer, until it has enough operations."""
+    """On a busy computer, the run takes longer, as long as it gets nearer to enough operations."""
     await asyncio.sleep(seconds)
+    names = [client.name for client in run.clients]
 
-    async def too_few() -> object:
-        return too_few_operations(run.history, [client.name for client in run.clients])
+    async def unchanged() -> object:
+        return lacking if too_few_operations(run.history, names) == lacking else None
 
-    await run.until_none("too few operations", too_few)
+    while lacking := too_few_operations(run.history, names):
+        await run.until_none("too few operations", unchanged)
     run.ending.set()
 
 

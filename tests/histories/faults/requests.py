@@ -33,19 +33,25 @@ class Requests(Feature):
 
     async def work(self) -> None:
         proxy = self.run.cluster.proxy
+        self._first_batches: set[object] = set()
         proxy.disturb = self._disturb
         await self.run.ending.wait()
         proxy.disturb = None
         while proxy.delayed_requests:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
 
-    def _disturb(self, key: int, version: int, is_first_batch: bool) -> Disturbance | None:
+    def _disturb(self, key: int, version: int, first_batches: frozenset[object]) -> Disturbance | None:
+        is_retry = not self._first_batches.isdisjoint(first_batches)
+        is_first_batch = bool(first_batches) and not is_retry
+        self._first_batches |= first_batches
         if self.random.random() > (DISTURBED_SHARE_OF_FIRST_BATCHES if is_first_batch else DISTURBED_SHARE):
             return None
         choices = [Disturbance(self.random.uniform(0, 2)), Disturbance(disconnects=True)]
         # During the delay, the producer sends its next batches, which then overtake the refused one.
         refusals = [Disturbance(0.2, error, reaches_broker=False) for error in REFUSALS.get(key, ())]
-        choices += refusals * (5 if is_first_batch else 1)
+        # The retry of a first batch must reach the broker. If a proxy keeps it away, too, the next batch looks
+        # like the oldest one of a producer whose state has expired; see broker/log/first_batches.py.
+        choices += refusals * (5 if is_first_batch else 0 if is_retry else 1)
         if key == ApiKey.PRODUCE:
             choices.append(Disturbance(0.2, ErrorCode.REQUEST_TIMED_OUT))
         if key == ApiKey.PRODUCE or (key == ApiKey.END_TXN and version >= END_TXN_WITH_EPOCHS):
