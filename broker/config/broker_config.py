@@ -22,9 +22,7 @@ from millstream.broker.config.group_settings import (
     StreamsGroupSettings,
 )
 from millstream.broker.config.kafka_compat_settings import (
-    DIRECTORY_RATE,
     INERT_DEFINITIONS,
-    STORED_DIRECTORY_RATE,
     check_kafka_only,
     is_kafka_only,
     kafka_only_names,
@@ -130,8 +128,8 @@ class BrokerConfig(
         """This config with dynamic settings applied: the cluster-wide defaults, overridden by those of this broker."""
         static = self.layers[ConfigSource.STATIC_BROKER]
         layers = {
-            ConfigSource.DYNAMIC_BROKER: _from_stored(broker),
-            ConfigSource.DYNAMIC_DEFAULT_BROKER: {**_cluster_defaults(static), **_from_stored(default)},
+            ConfigSource.DYNAMIC_BROKER: broker,
+            ConfigSource.DYNAMIC_DEFAULT_BROKER: {**_cluster_defaults(static), **default},
             ConfigSource.STATIC_BROKER: static,
         }
         values = _values_of(layers)
@@ -241,10 +239,6 @@ def _merged(layers: Layers) -> dict[str, str]:
     for source in sorted(layers, reverse=True):
         merged.update(layers[source])
     return merged
-
-
-def _from_stored(stored: Mapping[str, str]) -> dict[str, str]:
-    return {DIRECTORY_RATE if name == STORED_DIRECTORY_RATE else name: text for name, text in stored.items()}
 
 
 def _derive(definition: Definition, values: Mapping[str, Any]) -> Value:

@@ -14,13 +14,13 @@ from millstream.broker.config.definition import ConfigError, Definition, UpdateM
 from millstream.broker.config.kafka_compat_settings import (
     DIRECTORY_RATE,
     INERT_DEFINITIONS,
-    STORED_DIRECTORY_RATE,
     check_kafka_only,
     is_kafka_only,
 )
 from millstream.broker.config.listener_security import (
     LISTENER_PREFIX,
     check_logins,
+    is_security_setting,
     listener_definition,
     without_listener,
 )
@@ -47,7 +47,7 @@ class DynamicConfig:
 
 
 def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], changes: Changes) -> Changes:
-    """Validate changes to the dynamic settings of one broker, or to those of all brokers. Returns what to store.
+    """Validate changes to the dynamic settings of one broker, or to those of all brokers.
 
     Raises KafkaError(INVALID_REQUEST), as Kafka does, for an invalid value or a setting that is read-only while the
     broker runs.
@@ -65,9 +65,14 @@ def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], chan
             check_logins(changed.security_of(listener.name))
     except ConfigError as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
-    if DIRECTORY_RATE in changes:
-        return changes | {DIRECTORY_RATE: None, STORED_DIRECTORY_RATE: changes[DIRECTORY_RATE]}
     return changes
+
+
+def is_stored_apart(name: str) -> bool:
+    """Whether nodes of earlier releases fail if they find this setting among those of a broker, or of all brokers."""
+    if name.startswith(LISTENER_PREFIX):
+        return not is_security_setting(name)
+    return name in (DIRECTORY_RATE, "log.check.bytes.per.second", "log.check.interval.ms")
 
 
 def broker_definition(name: str) -> Definition:

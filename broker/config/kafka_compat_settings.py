@@ -18,10 +18,8 @@ from dataclasses import dataclass
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, by_name
 from millstream.protocol.config_numbers import ConfigType
 
-# Tools set it together with the other throttles. Nodes of earlier releases fail if the metadata has a rate under this
-# name. They ignore the name that is stored instead.
+# Tools set it together with the other throttles.
 DIRECTORY_RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
-STORED_DIRECTORY_RATE = f"ignored.{DIRECTORY_RATE}"
 
 MEANINGLESS_PREFIXES = (
     "zookeeper.",

@@ -125,6 +125,10 @@ def without_listener(name: str) -> str:
     return setting if mechanism.upper() in MECHANISMS else rest
 
 
+def is_security_setting(name: str) -> bool:
+    return without_listener(name) in _DEFINITIONS
+
+
 def listener_definition(name: str) -> Definition:
     """The definition of a setting with the prefix of a listener. Raises ConfigError."""
     setting = without_listener(name)

@@ -52,6 +52,7 @@ from millstream.broker.metadata.mirrors import (
 )
 from millstream.broker.metadata.publisher import MetadataPublisher
 from millstream.broker.metadata.records import (
+    APART_SUFFIX,
     RESOURCE_BROKER,
     RESOURCE_GROUP,
     RESOURCE_TOPIC,
@@ -126,6 +127,7 @@ from millstream.broker.metadata.topics_delta import PartitionChange
 
 __all__ = [
     "ACLS_MIN_LEVEL",
+    "APART_SUFFIX",
     "CONSUMER_OFFSETS",
     "DEAD_LETTERS_MIN_LEVEL",
     "ELIGIBLE_REPLICAS_MIN_LEVEL",

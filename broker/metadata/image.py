@@ -14,7 +14,7 @@ from types import MappingProxyType
 import msgspec
 
 from millstream.broker.metadata.mirrors import Mirror, MirrorState, MirrorTopic
-from millstream.broker.metadata.records import RESOURCE_BROKER, RESOURCE_TOPIC
+from millstream.broker.metadata.records import APART_SUFFIX, RESOURCE_BROKER, RESOURCE_TOPIC
 from millstream.broker.metadata.remote_logs import RemoteLog
 from millstream.broker.security import Acl, DelegationToken, Quotas, ScramCredential
 
@@ -142,14 +142,17 @@ class MetadataImage:
 
     def broker_configs(self, node_id: int) -> Mapping[str, str]:
         """Dynamic configs of this broker."""
-        return self.configs.get((RESOURCE_BROKER, str(node_id)), NO_CONFIGS)
+        return self.resource_configs(RESOURCE_BROKER, str(node_id))
 
     def default_broker_configs(self) -> Mapping[str, str]:
         """Dynamic configs of all brokers."""
-        return self.configs.get((RESOURCE_BROKER, ""), NO_CONFIGS)
+        return self.resource_configs(RESOURCE_BROKER, "")
 
     def resource_configs(self, resource_type: int, name: str) -> Mapping[str, str]:
-        return self.configs.get((resource_type, name), NO_CONFIGS)
+        stored = self.configs.get((resource_type, name), NO_CONFIGS)
+        if resource_type == RESOURCE_BROKER and (apart := self.configs.get((resource_type, name + APART_SUFFIX))):
+            return {**stored, **apart}
+        return stored
 
     def topic(self, name: str) -> TopicImage | None:
         return self.topics_by_name.get(name)

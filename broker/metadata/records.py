@@ -31,6 +31,9 @@ FORMAT_VERSION = 8
 RESOURCE_TOPIC = ResourceType.TOPIC.value
 RESOURCE_BROKER = ResourceType.BROKER.value
 RESOURCE_GROUP = ResourceType.GROUP.value
+# Some settings of the broker "1", or of all brokers (""), are stored for the name "1+" or "+". Nodes of earlier
+# releases would fail on these settings, and do not read these names.
+APART_SUFFIX = "+"
 
 
 class UnknownMetadata(Exception):

@@ -199,10 +199,26 @@ def test_throttles_and_settings_of_listeners_are_described_while_they_are_set(
     assert describe(node, BROKER, "1", key).configs == []
 
 
-def test_throttle_of_directories_is_not_stored_under_the_name_that_earlier_releases_refuse(node: MetadataNode) -> None:
-    key = "replica.alter.log.dirs.io.max.bytes.per.second"
-    assert alter(node, BROKER, "1", (key, SET, "1000")).error_code == ErrorCode.NONE
-    assert key not in node.image.broker_configs(1)
+@pytest.mark.parametrize("broker", ["1", ""])
+@pytest.mark.parametrize(
+    "key",
+    [
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        "log.check.interval.ms",
+        "log.check.bytes.per.second",
+        "listener.name.inside.max.connections",
+        "listener.name.inside.num.network.threads",
+    ],
+)
+def test_earlier_releases_do_not_see_the_settings_on_which_they_fail(node: MetadataNode, broker: str, key: str) -> None:
+    assert alter(node, BROKER, broker, (key, SET, "100000"), ("log.retention.ms", SET, "5")).error_code == 0
+
+    assert node.image.configs[BROKER, broker] == {"log.retention.ms": "5"}
+    assert [entry.value for entry in describe(node, BROKER, broker, key).configs] == ["100000"]
+
+    reset = AlterConfigsRequest(resources=[ReplacingResource(resource_type=BROKER, resource_name=broker)])
+    call(node, alter_configs.handle, reset, version=2)
+    assert node.image.resource_configs(BROKER, broker) == {}
 
 
 def test_internal_setting_of_a_topic_is_described_while_it_is_set(node: MetadataNode) -> None:
