@@ -26,7 +26,6 @@ from millstream.protocol.messages.cluster import (
 
 ENDPOINT_BROKER = 1
 ENDPOINT_CONTROLLER = 2
-ENDPOINT_TYPE_MIN_VERSION = 1
 
 
 async def handle(
@@ -47,7 +46,7 @@ def handle_at_controller(
     """The first request of an admin client with `bootstrap.controllers`. As in Kafka, it needs ALTER on the cluster."""
     require(services, context, ALTER_CLUSTER)
     if request.endpoint_type != ENDPOINT_CONTROLLER:
-        return _wrong_endpoint_type(context, request, "this is a controller's listener: use --bootstrap-controller")
+        return _wrong_endpoint_type(request, "this is a controller's listener: use --bootstrap-controller")
     response = DescribeClusterResponse(cluster_id=services.cluster_id, endpoint_type=ENDPOINT_CONTROLLER)
     if request.include_cluster_authorized_operations:
         response.cluster_authorized_operations = authorized_cluster_operations(services, context)
@@ -60,17 +59,13 @@ def handle_at_controller(
     return response
 
 
-def _wrong_endpoint_type(
-    context: RequestContext, request: DescribeClusterRequest, mismatch: str
-) -> DescribeClusterResponse:
+def _wrong_endpoint_type(request: DescribeClusterRequest, mismatch: str) -> DescribeClusterResponse:
     if request.endpoint_type not in (ENDPOINT_BROKER, ENDPOINT_CONTROLLER):
         return DescribeClusterResponse(
             error_code=ErrorCode.UNSUPPORTED_ENDPOINT_TYPE,
             error_message=f"unknown endpoint type {request.endpoint_type}; use 1 for brokers, or 2 for controllers",
         )
-    knows_types = context.api_version >= ENDPOINT_TYPE_MIN_VERSION
-    code = ErrorCode.MISMATCHED_ENDPOINT_TYPE if knows_types else ErrorCode.INVALID_REQUEST
-    return DescribeClusterResponse(error_code=code, error_message=mismatch)
+    return DescribeClusterResponse(error_code=ErrorCode.MISMATCHED_ENDPOINT_TYPE, error_message=mismatch)
 
 
 async def _findings(services: Services, context: RequestContext, scope: bytes) -> list[Finding]:
@@ -85,7 +80,7 @@ async def _findings(services: Services, context: RequestContext, scope: bytes) -
 
 def _describe(services: Services, context: RequestContext, request: DescribeClusterRequest) -> DescribeClusterResponse:
     if request.endpoint_type != ENDPOINT_BROKER:
-        return _wrong_endpoint_type(context, request, "this is a broker's listener: use --bootstrap-server")
+        return _wrong_endpoint_type(request, "this is a broker's listener: use --bootstrap-server")
     view = services.view_of(context.session.listener_name)
     response = DescribeClusterResponse(
         cluster_id=services.cluster_id, controller_id=view.controller_id(services.controller.leader_id)
