@@ -2,7 +2,8 @@
 
 Order: Kafka serves one request of a connection at a time, and clients rely on it. This class does the same, with one
 exception. Consecutive produce requests start at once, in socket order, and wait for durability together. Pipelined
-produce requests therefore stay in order, and one group commit covers all of them.
+produce requests therefore stay in order, and one group commit covers all of them. On a listener for metadata, the
+requests of other nodes do not wait either (`pipelined_keys`), but those of admin clients do.
 
 Limits: a request larger than `frame_bytes_max` closes the connection before it is received. The connection stops
 reading from its socket while
@@ -71,7 +72,8 @@ class RequestDispatcher(Protocol):
     request_bytes: RequestBytes
     closing_warnings: LimitedWarnings
     quotas: ClientQuotas
-    is_pipelined: bool
+    # As they are encoded at the start of a request.
+    pipelined_keys: tuple[bytes, ...]
 
     def dispatch(self, connection: Connection, data: bytes | bytearray, start: int, end: int, /) -> None: ...
 
@@ -306,9 +308,9 @@ class Connection(asyncio.Protocol):
             return False
         if not self._in_flight:
             return True
-        if self.dispatcher.is_pipelined:
-            return True
-        return data.startswith(_PRODUCE, start) and self._in_flight[-1].deferred is not None
+        if data.startswith(_PRODUCE, start):
+            return self._in_flight[-1].deferred is not None
+        return data.startswith(self.dispatcher.pipelined_keys, start)
 
     def postpone(self, data: bytes | bytearray, start: int, end: int) -> None:
         """The dispatcher has no time for this request. Keep it and all that follow until `start_postponed`."""

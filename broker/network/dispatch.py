@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from types import GeneratorType, coroutine
@@ -110,14 +110,14 @@ class Dispatcher:
         end_of_iteration: EndOfIteration,
         slices: Slices,
         quotas: ClientQuotas | None = None,
-        is_pipelined: bool = False,
+        pipelined: Iterable[int] = (),
     ) -> None:
-        """If `is_pipelined`, the requests of a connection do not wait for each other. Responses still leave in order.
+        """Requests with an API key in `pipelined` do not wait for earlier ones. Responses still leave in order.
 
-        This is for connections from other nodes, which only pipeline independent requests."""
+        This is for the APIs of other nodes, which only pipeline independent requests."""
         self.clock = clock
         self.quotas = quotas or ClientQuotas(clock)
-        self.is_pipelined = is_pipelined
+        self.pipelined_keys = tuple([key.to_bytes(2) for key in pipelined])
         self._apis: Mapping[int, Api] = {}
         self._has_fast_paths = True
         self._serves_postponed = False
@@ -171,10 +171,10 @@ class Dispatcher:
         Records and requests of other nodes never wait behind the requests of thousands of clients."""
         if (
             self._serves_postponed
-            or self.is_pipelined
             or end - start > DECODED_AT_ONCE_BYTES_MAX  # decoded in slices
             or data.startswith(_PRODUCE, start)
             or self._slices.has_time()
+            or data.startswith(self.pipelined_keys, start)
         ):
             return False
         connection.postpone(data, start, end)

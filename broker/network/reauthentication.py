@@ -41,7 +41,7 @@ class Reauthentication:
         self.request_bytes = dispatcher.request_bytes
         self.closing_warnings = dispatcher.closing_warnings
         self.quotas = dispatcher.quotas
-        self.is_pipelined = dispatcher.is_pipelined
+        self.pipelined_keys = dispatcher.pipelined_keys
         self.flush_soon = dispatcher.flush_soon
         self._connection = connection
         self._dispatcher = dispatcher

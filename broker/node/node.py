@@ -449,7 +449,7 @@ class Node:
             apis = self._fault_control.apis(apis)
         self._dispatcher = dispatcher(apis, quotas=self._services.quotas)
         metadata_apis = CONTROLLER_APIS if self._dynamic_config.static.is_controller else NODE_APIS
-        self._metadata_dispatcher = dispatcher(metadata_apis, is_pipelined=True)
+        self._metadata_dispatcher = dispatcher(metadata_apis, pipelined=NODE_APIS.keys())
         if self._meter is not None:
             meter = self._meter
             self._admin_port = build_admin_port(
