@@ -5,10 +5,10 @@ connects to the broker, whose authorizer may not know its principal. The broker 
 conditions hold:
 
 - The sender has the IP address at which this broker has reached a controller.
-- It has the principal with which this broker itself connects to controllers. Without logins and certificates of
-  clients, that is User:ANONYMOUS.
+- It has the principal with which this broker itself connects to controllers. Without logins and TLS, that is
+  User:ANONYMOUS. With TLS alone, no sender is accepted: the controllers may demand a certificate that it lacks.
 
-Such a sender could also act as this broker at the controllers. It gains no other permission here.
+Such a sender could also act as this broker at the controllers, unless a firewall or an ACL refuses its address there.
 """
 
 from __future__ import annotations

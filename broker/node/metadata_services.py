@@ -41,6 +41,7 @@ from millstream.broker.network import Address, PeerConnection, PeerConnector
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.partition import ReplicaFiles
+from millstream.broker.request import ANONYMOUS
 from millstream.broker.services import Services
 from millstream.protocol import Request, Response
 
@@ -164,9 +165,13 @@ class MetadataServices:
         """A controller has accepted this node for seconds, but no Raft message has come in."""
         senders = self.controller_senders
         if senders is not None and senders.refused and not self.services.state.serves_clients:
+            advice = "add it to super.users"
+            if senders.refused == ANONYMOUS:  # only with TLS
+                prefix = f"listener.name.{self._config.controller_listener_names[0].lower()}"
+                advice = f"set {prefix}.ssl.client.auth=required, and add the name in their certificate to super.users"
             self._on_unusable_settings(
                 f"the controllers connect to this broker as {senders.refused}, which may not send it the metadata: "
-                "add it to super.users"
+                f"{advice}"
             )
             return
         logger.warning(

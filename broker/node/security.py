@@ -178,12 +178,13 @@ class NodeSecurity:
         return self._to_controllers
 
     def principals_at_controllers(self) -> Set[str]:
-        """The principal with which this node connects to controllers. Empty if it is that of a certificate."""
+        """The principal with which this node connects to controllers. Empty if it may be that of a certificate.
+
+        With TLS, it always may be: only the controllers know whether they ask for a certificate."""
         security = self._config().security_of_controllers()
         if security is not None and security.uses_sasl:
             return _own_users(security, security.settings.sasl_mechanism_controller_protocol)
-        has_certificate = security is not None and security.uses_tls and security.settings.ssl_client_auth != "none"
-        return set() if has_certificate else {f"User:{ANONYMOUS}"}
+        return set() if security is not None and security.uses_tls else {f"User:{ANONYMOUS}"}
 
     def used_certificates(self) -> list[UsedCertificate]:
         """Those of all listeners, and those with which this node connects to the controllers."""

@@ -6,10 +6,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import trustme
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
+from support.processes.secure_broker import write_certificate
 
 from millstream.broker.security import PlainClient
 from millstream.protocol import ApiKey, ErrorCode
@@ -46,11 +48,14 @@ def start_controller(node: BrokerProcess) -> None:
     assert node.begin().stdout.readline(), node.log_text()
 
 
-def set_config(client: RawClient, kind: ResourceType, name: str, key: str, value: str) -> ErrorCode:
+def change_of(kind: ResourceType, name: str, key: str, value: str) -> configs.IncrementalAlterConfigsRequest:
     change = configs.AlterableConfig(name=key, config_operation=AlterOperation.SET, value=value)
     resource = configs.AlterConfigsResource(resource_type=kind, resource_name=name, configs=[change])
-    response = client.call(configs.IncrementalAlterConfigsRequest(resources=[resource]), version=1)
-    return ErrorCode(response.responses[0].error_code)
+    return configs.IncrementalAlterConfigsRequest(resources=[resource])
+
+
+def set_config(client: RawClient, kind: ResourceType, name: str, key: str, value: str) -> ErrorCode:
+    return ErrorCode(client.call(change_of(kind, name, key, value), version=1).responses[0].error_code)
 
 
 def get_config(client: RawClient, kind: ResourceType, name: str, key: str) -> str:
@@ -81,6 +86,19 @@ def test_settings_and_log_levels_of_each_controller_can_be_changed(controllers: 
                 assert set_config(client, *change) is ErrorCode.NONE
                 assert get_config(client, *change[:3]) == change[3]
             assert set_config(client, ResourceType.BROKER, "7", "max.connections", "1") is ErrorCode.INVALID_REQUEST
+
+
+def test_request_of_an_admin_client_sees_the_change_that_it_has_sent_before(controllers: dict[int, str]) -> None:
+    key = "max.connections.per.ip"
+    resource = configs.DescribeConfigsResource(resource_type=ResourceType.BROKER, configuration_keys=[key])
+    for node_id, address in controllers.items():
+        with RawClient(address) as client:
+            client.send(change_of(ResourceType.BROKER, "", key, f"100{node_id}"), version=1)
+            client.send(configs.DescribeConfigsRequest(resources=[resource]), version=4)
+            (_, changed), (_, described) = client.receive(), client.receive()
+
+        assert changed.responses[0].error_code == ErrorCode.NONE
+        assert [each.value for each in described.results[0].configs] == [f"100{node_id}"]
 
 
 def test_controller_does_not_pass_for_a_broker(controllers: dict[int, str]) -> None:
@@ -169,3 +187,27 @@ def test_broker_ends_with_advice_when_controllers_log_in_as_an_unknown_user(role
     assert roles.broker.begin().wait(60) == 1
 
     assert "as User:other, which may not send it the metadata: add it to super.users" in roles.broker.log_text()
+
+
+@pytest.mark.exhaustive
+def test_broker_takes_no_metadata_without_a_certificate_when_controllers_use_tls(
+    roles: SeparateRoles, tmp_path: Path
+) -> None:
+    """The broker's port for the metadata asks for no certificate. Any program on the controller's host could use it."""
+    authority = trustme.CA()
+    authority.cert_pem.write_to_path(str(tmp_path / "authority.pem"))
+    write_certificate(authority.issue_cert("127.0.0.1", common_name="node"), tmp_path / "node.pem")
+    for node in (roles.controller, roles.broker):
+        node.settings |= {
+            "listener.security.protocol.map": "CLIENTS:SASL_PLAINTEXT,CONTROLLER:SSL",
+            "ssl.keystore.location": str(tmp_path / "node.pem"),
+            "ssl.truststore.location": str(tmp_path / "authority.pem"),
+        }
+    roles.controller.settings["listener.name.controller.ssl.client.auth"] = "required"
+    start_controller(roles.controller)
+
+    process = roles.broker.begin()
+
+    assert process.stdout.readline() == b""
+    assert process.wait(60) == 1
+    assert "set listener.name.controller.ssl.client.auth=required" in roles.broker.log_text()
