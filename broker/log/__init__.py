@@ -40,7 +40,7 @@ from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
 from millstream.broker.log.segment import Damage, Segment, offsets_text, verified_batches
-from millstream.broker.log.segment_check import STEP_BYTES, check_segment
+from millstream.broker.log.segment_check import STEP_BYTES, check_segment, is_damaged_at
 from millstream.broker.log.segment_repair import DamageFilling, NewSegment, looks_compacted
 from millstream.broker.log.segment_source import OpenSegment, SegmentSource, closed_segments
 from millstream.broker.log.stored_slices import NEVER_STORED, StoredSlice
@@ -98,6 +98,7 @@ __all__ = [
     "dump_file",
     "dump_journal_entry",
     "encode_aborted",
+    "is_damaged_at",
     "is_log_file",
     "journal_entries",
     "limits_of",

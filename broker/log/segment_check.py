@@ -340,7 +340,7 @@ def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
 
     A replica that copies them cannot notice that by their checksums. Raises StorageError."""
     if not read.records:
-        return _is_damaged_at(log, offset)  # the next batch may be too far ahead
+        return is_damaged_at(log, offset)  # the next batch may be too far ahead
     doubted: list[int] = []
     epochs, next_offset, gap_offset = log.leader_epochs, offset, -1
     epoch = epochs.epoch_of(offset)
@@ -357,10 +357,10 @@ def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
         position += LOG_OVERHEAD + length
     # A read ends before a batch that overlaps the one before it. So only the last one can be too far ahead.
     doubted[DOUBTED_MAX:] = [gap_offset] if gap_offset >= 0 else []
-    return any(_is_damaged_at(log, each) for each in doubted)
+    return any(is_damaged_at(log, each) for each in doubted)
 
 
-def _is_damaged_at(log: CheckedLog, offset: int) -> bool:
+def is_damaged_at(log: CheckedLog, offset: int) -> bool:
     """Check the first batch that ends at or after `offset` together with its neighbours."""
     segment = log.segments[log.segments.index_of(offset)]
     if segment.damage:

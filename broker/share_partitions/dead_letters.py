@@ -32,6 +32,7 @@ from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues, Destination, NotWritten
+from millstream.broker.share_partitions.log_reader import require_intact
 from millstream.broker.share_partitions.record_locks import DeadRecords, Reason, dead_records
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
@@ -276,6 +277,7 @@ class DeadLetters:
             else:
                 read_here = partition.read(offset, max_bytes=1, isolation=isolation, at_least_one_batch=True)
                 data = read_here.records.records
+                require_intact(partition.log, data, offset, 1)
             for position, header in iterate_batches(data):
                 if header.next_offset <= offset:
                     continue

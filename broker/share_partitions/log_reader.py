@@ -7,16 +7,18 @@ from __future__ import annotations
 
 import asyncio
 import re
+import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 
 from millstream.broker.config.group_configs import GroupConfig
-from millstream.broker.log import AbortedTransaction, TimestampOffset
+from millstream.broker.log import AbortedTransaction, PartitionLog, TimestampOffset, is_damaged_at
 from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches, RemoteRecords
 from millstream.broker.share_partitions.record_locks import Acquired
 from millstream.broker.share_partitions.record_ranges import Span
-from millstream.protocol.records import ControlType, iterate_batches, read_control_type
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import ControlType, iterate_batches, iterate_checked_batches, read_control_type
 
 # Read at once. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
@@ -46,9 +48,17 @@ class LogReader:
             self.copies = CopiedRecords(remote_records, partition, on_read=on_read, loop=loop)
 
     def read(
-        self, offset: int, config: GroupConfig, *, max_bytes: int, at_least_one_batch: bool
+        self,
+        offset: int,
+        config: GroupConfig,
+        *,
+        max_bytes: int,
+        at_least_one_batch: bool,
+        records_max: int = sys.maxsize,
     ) -> tuple[bytes | memoryview, Sequence[AbortedTransaction]]:
-        """Returns whole batches, and the aborted transactions among them."""
+        """Returns whole batches, and the aborted transactions among them. Raises KafkaError and StorageError.
+
+        The caller must use only the batches of the first `records_max` offsets. The others are not verified."""
         isolation, max_bytes = isolation_of(config), min(max_bytes, READ_BYTES)
         if self.copies is not None and self.copies.covers(offset):
             copied = self.copies.take(offset, isolation)
@@ -58,6 +68,7 @@ class LogReader:
         read = self._partition.read(
             offset, max_bytes=max_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
         ).records
+        require_intact(self._partition.log, read.records, offset, records_max)
         if not read.records or isolation is not IsolationLevel.READ_COMMITTED:
             return read.records, ()
         return read.records, self._partition.log.aborted_transactions(offset, read.end_offset)
@@ -79,6 +90,29 @@ class LogReader:
         if self.copies is None or reset in (EARLIEST, LATEST):
             return None
         return self.copies.search(now_ms - duration_ms(reset))
+
+
+def require_intact(log: PartitionLog, records: bytes | memoryview, offset: int, records_max: int) -> None:
+    """Verify the batches of `records_max` offsets that were read from `offset` on. Raises KafkaError and StorageError.
+
+    A group cannot read a record again: members reject a damaged batch, and a gap in the offsets counts as finished.
+    So the log checks the segment now. Later reads end before the damage until it is repaired."""
+    previous_offset = next_offset = offset
+    expects_gaps = log.config.compact
+    try:
+        for _, fields in iterate_checked_batches(memoryview(records)):
+            base_offset, last_offset_delta = fields[0], fields[6]
+            if base_offset > next_offset and not expects_gaps:
+                # This batch may be too far ahead, or the one before it too far back.
+                if is_damaged_at(log, next_offset) or is_damaged_at(log, previous_offset):
+                    raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "a batch has a wrong base offset")
+                expects_gaps = True  # the log was compacted earlier, or records were given up
+            if next_offset - offset >= records_max:
+                return
+            previous_offset, next_offset = next_offset, base_offset + last_offset_delta + 1
+    except KafkaError as error:
+        log.suspect(next_offset)
+        raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged at offset {next_offset}") from error
 
 
 def isolation_of(config: GroupConfig) -> IsolationLevel:

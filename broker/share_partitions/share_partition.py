@@ -239,8 +239,13 @@ class SharePartition:
         while min(limits.records, limits.size_bytes, limits.ranges) > 0 and self._has_more(config):
             if fetched.acquired and self._locks.is_next_suspect(config):
                 break  # They are delivered alone, so the next request gets them.
-            if not self._acquire_next(member_id, limits, config, fetched):
-                break
+            try:
+                if not self._acquire_next(member_id, limits, config, fetched):
+                    break
+            except (KafkaError, StorageError):
+                if not fetched.acquired:
+                    raise
+                break  # The member must get what is locked for it. The next request gets the error.
         if fetched.acquired:
             self._schedule_unlocking()
         return fetched
@@ -256,8 +261,9 @@ class SharePartition:
             # Jobs that are due can be far apart, so this reads only the next ones.
             records_max = min(records_max, self._locks.next_size)
             max_bytes = min(max_bytes, records_max * DUE_RECORD_BYTES)
+        needs_batch = is_first or self._delays is not None
         records, aborted = self._log.read(
-            offset, config, max_bytes=max_bytes, at_least_one_batch=is_first or self._delays is not None
+            offset, config, max_bytes=max_bytes, at_least_one_batch=needs_batch, records_max=records_max
         )
         if not records or (len(records) > limits.size_bytes and not is_first):
             return False

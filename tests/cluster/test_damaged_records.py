@@ -6,10 +6,11 @@ import time
 import urllib.request
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
+from support.processes.share_consumers import configure_group
 
 from millstream.broker.cli.app import run
 
@@ -94,3 +95,20 @@ def test_command_repairs_what_a_replica_has_and_reports_the_rest_until_it_is_giv
 
     assert code == 1
     assert "Could not check node 3" in errors
+
+
+def test_share_group_gets_all_records_from_a_damaged_leader_without_a_command(cluster, tmp_path):
+    admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
+    leader = admin.list_topics("payments", TIMEOUT_S).topics["payments"].partitions[0].leader
+    directories = dict(zip(cluster.nodes, sorted(path.parent for path in tmp_path.rglob("payments-0")), strict=True))
+    flip(directories[leader], b"payment 0500")
+    configure_group(cluster.bootstrap, "workers", share_auto_offset_reset="earliest")
+    worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "workers"})
+    worker.subscribe(["payments"])
+
+    values, deadline = [], time.monotonic() + TIMEOUT_S
+    while len(values) < len(VALUES) and time.monotonic() < deadline:
+        values += [message.value() for message in worker.poll(0.1) if not message.error()]
+    worker.close()
+
+    assert sorted(values) == VALUES

@@ -37,7 +37,8 @@ class LeaderWorld(StateWorld):
         super().__init__(settings)
         self.group_settings: dict[str, str] = {}
         self.creation_error: KafkaError | None = None
-        self.logs = LogManager(SimulatedFilesystem(seed=1), "data")
+        self.filesystem = SimulatedFilesystem(seed=1)
+        self.logs = LogManager(self.filesystem, "data")
         self.logs.load_all()
         self.durability = PageCache(loop=self.loop)
         self.led: dict[tuple[str, int], Partition] = {}
