@@ -26,6 +26,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError, Unreachable
 from millstream.broker.client.offsets import (
@@ -38,11 +39,13 @@ from millstream.broker.client.offsets import (
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import share_offsets
 from millstream.protocol import KafkaError
+from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.records import Header, Record
 
 HEADER_PREFIX = "__dlq.errors."
 # Of a record that is back in its topic: how often that happened, and its last dead letter.
 COUNT_HEADER, FROM_HEADER = "redrive-count", "redrive-from"
+DELAY_HEADERS = ("deliver-after", "deliver-at")
 NO_COPY = "the record was deleted, and its dead letter has no copy"
 # How many letters are given back in one write. They all go to the same partition.
 LETTERS_AT_ONCE = 200
@@ -140,6 +143,7 @@ class DeadLetterQueue:
         self._partitions = [(topic, index) for index in client.partitions(topic)]
         self._known = committed_with_metadata(client, self._progress_group)
         self._positions = {each: self._read_position(each) for each in self._partitions}
+        self._delays_all = _delays_all(client, group)
         self._producers: dict[str, Producer] = {}
         self.interrupted = Interrupted()
         for queue, position in self._positions.items():
@@ -227,7 +231,7 @@ class DeadLetterQueue:
         """Returns why records were refused, by the number of their letter."""
         producer = self._producers.get(source[0])
         if producer is None:
-            producer = self._producers[source[0]] = Producer(self._client, source[0])
+            producer = self._producers[source[0]] = Producer(self._client, source[0], compresses_too_large=True)
         return producer.write_all(
             partial(producer.add, record.key, record.value, record.headers, partition=source[1], number=number)
             for number, record in records.items()
@@ -244,11 +248,11 @@ class DeadLetterQueue:
             is_same = original is not None and (
                 (original.key, original.value) == (copy.key, copy.value)
                 if has_copy
-                else original.timestamp <= copy.timestamp
+                else _is_letter_for(copy, original.timestamp)
             )
             if is_same or has_copy:
                 record = original if original is not None and is_same else copy
-                found[letter.number] = replace(record, headers=_headers(record, letter))
+                found[letter.number] = replace(record, headers=_headers(record, letter, self._delays_all))
         return found
 
     def _originals(self, source: TopicPartition, offsets: Collection[int]) -> dict[int, Record]:
@@ -366,16 +370,32 @@ def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter |
         return None
 
 
+def _is_letter_for(letter: Record, timestamp: int) -> bool:
+    """Whether a record with this timestamp existed when the letter was written. Its producer's clock may be ahead."""
+    return timestamp <= letter.timestamp or (f"{HEADER_PREFIX}timestamp", b"%d" % timestamp) in letter.headers
+
+
 def _is_own(header: str) -> bool:
     return header.startswith(HEADER_PREFIX)
 
 
-def _headers(record: Record, letter: DeadLetter) -> list[Header]:
-    """Those of the original, and where the record comes from."""
+def _delays_all(client: Client, group: str) -> bool:
+    """Whether the group delays jobs without a header. False if the user may not read its settings."""
+    try:
+        found = describe_configs(client, ResourceType.GROUP, group, keys=["share.delivery.delay.ms"])
+    except KafkaError:
+        return False
+    return any(each.value not in (None, "0") for each in found)
+
+
+def _headers(record: Record, letter: DeadLetter, group_delays_all: bool) -> list[Header]:
+    """Those of the original, and where the record comes from. The job has waited already, so it is due at once."""
     counts = [int(value) for key, value in record.headers if key == COUNT_HEADER and value and value.isdigit()]
     kept = [
         (key, value) for key, value in record.headers if not _is_own(key) and key not in (COUNT_HEADER, FROM_HEADER)
     ]
+    if group_delays_all or any(key in DELAY_HEADERS for key, _ in kept):
+        kept = [*(each for each in kept if each[0] not in DELAY_HEADERS), (DELAY_HEADERS[0], b"0")]
     count = str(max(counts, default=0) + 1).encode()
     return [*kept, (COUNT_HEADER, count), (FROM_HEADER, letter.name.encode())]
 

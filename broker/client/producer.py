@@ -35,6 +35,8 @@ ACKS_ALL = -1
 # Must stay below the broker's message.max.bytes, which is 1 MiB by default.
 BATCH_BYTES = 512 * 1024
 RECORD_OVERHEAD_BYTES = 32
+# For a record that is too large without compression. All consumers read gzip, and zstd finds distant repetitions.
+STRONGER_COMPRESSION = {Compression.NONE: Compression.GZIP, Compression.GZIP: Compression.ZSTD}
 
 
 class InvalidRecord(ClientError):
@@ -55,7 +57,9 @@ class _Collected(NamedTuple):
 
 
 class Producer:
-    """Collects records in batches. `flush` sends them and waits for the acknowledgements."""
+    """Collects records in batches. `flush` sends them and waits for the acknowledgements.
+
+    With `compresses_too_large`, a record that the topic refuses for its size is sent again with compression."""
 
     def __init__(
         self,
@@ -65,11 +69,13 @@ class Producer:
         acks: int = ACKS_ALL,
         compression: Compression = Compression.NONE,
         partition: int | None = None,
+        compresses_too_large: bool = False,
     ) -> None:
         self._client = client
         self._topic = topic
         self._acks = acks
         self._compression = compression
+        self._compresses_too_large = compresses_too_large
         [found] = client.topics([topic], create=True)
         known = sorted(partition.partition_index for partition in found.partitions)
         # If the topic is deleted, a broker that creates missing topics would write to a new one with the same name.
@@ -219,6 +225,8 @@ class Producer:
             check(result.error_code, result.error_message, about=f"{self._topic}-{result.index}")
         elif len(batch) > 1:
             self._batch_sizes[result.index] = len(batch) // 2
+        elif self._compresses_too_large and self._compression in STRONGER_COMPRESSION:
+            self._compression = STRONGER_COMPRESSION[self._compression]
         else:
             self._batch_sizes.pop(result.index, None)
             self._refuse(result, {0: None})

@@ -59,6 +59,14 @@ class GroupConfig:
     share_record_lock_duration_ms: int = overriding("group.share.record.lock.duration.ms")
     share_delivery_count_limit: int = overriding("group.share.delivery.count.limit")
     share_partition_max_record_locks: int = overriding("group.share.partition.max.record.locks")
+    share_member_max_record_locks: int = integer(
+        0,
+        "How many records a member of a share group may hold at once from each broker, whatever it asks for. A batch "
+        "with more records is delivered in parts. 0 means no limit, until the member lets locks expire. Kafka does not "
+        "have this setting.",
+        unit="records",
+        minimum=0,
+    )
     share_auto_offset_reset: str = string(
         "latest",
         "Where a share group begins to read a partition: `earliest`, `latest`, or `by_duration:` with a duration, for "
@@ -200,8 +208,11 @@ def _check_value(broker: BrokerConfig, definition: Definition, text: str) -> Non
         low, high = _limits(broker, definition)
         if not low <= value <= high:
             allowed = f"{low} to {high}" if high < INT_MAX else f"at least {low}"
+            lowest, highest = limit_names(definition.name)
             raise ConfigError(
-                f"{definition.name}={text} is not valid: the broker allows {allowed}", key=definition.name
+                f"{definition.name}={text} is not valid: the broker allows {allowed} "
+                f"({lowest if value < low else highest})",
+                key=definition.name,
             )
 
 

@@ -308,7 +308,9 @@ class SharingSettings:
         minimum=1,
     )
     group_share_min_record_lock_duration_ms: int = _limit(15000, "lowest", "share.record.lock.duration.ms")
-    group_share_max_record_lock_duration_ms: int = _limit(60000, "highest", "share.record.lock.duration.ms")
+    group_share_max_record_lock_duration_ms: int = _limit(
+        3_600_000, "highest", "share.record.lock.duration.ms", kafkas=60000
+    )
     group_share_delivery_count_limit: int = integer(
         5,
         "How often a record is delivered to the members of a share group. If none accepts it, it is skipped.",
@@ -319,7 +321,7 @@ class SharingSettings:
         2, "lowest", "share.delivery.count.limit", unit="deliveries", minimum=2
     )
     group_share_max_delivery_count_limit: int = _limit(
-        10, "highest", "share.delivery.count.limit", unit="deliveries", minimum=2
+        25, "highest", "share.delivery.count.limit", kafkas=10, unit="deliveries", minimum=2
     )
     group_share_partition_max_record_locks: int = integer(
         2000,

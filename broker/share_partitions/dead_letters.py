@@ -14,6 +14,7 @@ A dead letter has the key and the value of the record, or null for both, and the
 | `__dlq.errors.group` | the share group |
 | `__dlq.errors.delivery.count` | how often the group got the record |
 | `__dlq.errors.message` | a `Reason` |
+| `__dlq.errors.timestamp` | that of the record, only if it is later than the letter. A redrive recognises it by that |
 """
 
 from __future__ import annotations
@@ -232,15 +233,18 @@ class DeadLetters:
         letters: list[Record] = []
         size = RECORD_BATCH_HEADER_SIZE
         originals = _Originals()
+        reads_originals = has_record or has_headers or self._has_records_after(now_ms)
         for dead in chosen:
             for offset in range(dead.first, dead.last + 1):
                 own = self._headers(source, offset, dead)
                 letter = Record(len(letters), now_ms, None, None, own)
-                if has_record or has_headers:
+                if reads_originals:
                     if not originals.start <= offset < originals.end:
                         originals = await self._read(offset)
                     original = originals.records.get(offset)
                     if original is not None:
+                        if original.timestamp > now_ms:
+                            own.append((f"{HEADER_PREFIX}timestamp", b"%d" % original.timestamp))
                         key, value = (original.key, original.value) if has_record else (None, None)
                         headers = [*original.headers, *own] if has_headers else own
                         copied = Record(len(letters), now_ms, key, value, headers)
@@ -251,6 +255,14 @@ class DeadLetters:
                     return letters
                 letters.append(letter)
         return letters
+
+    def _has_records_after(self, timestamp: int) -> bool:
+        """Whether the clock of a producer is ahead."""
+        log = self._partition.log
+        try:
+            return log.offset_for_timestamp(timestamp + 1, max_offset=log.log_end_offset) is not None
+        except (KafkaError, StorageError):
+            return False  # A letter without a copy can still be written.
 
     def _headers(self, source: str, offset: int, dead: DeadRecords) -> list[Header]:
         """In Kafka's order."""

@@ -115,10 +115,15 @@ class DelayedRecords:
         self.delayed_count = self._unchecked_count = 0
         return taken
 
-    def drop_before(self, offset: int) -> list[Span]:
-        """The log now begins at `offset`. Returns the delayed records that are lost."""
+    def drop_unchecked_before(self, offset: int) -> list[Span]:
+        """The log now begins at `offset`. Returns the records that are lost, and whose due time is unknown."""
+        lost = []
         while self._unchecked and self._unchecked[0].first < offset:
-            self._take_unchecked(offset - 1)
+            lost.append(self._take_unchecked(offset - 1))
+        return lost
+
+    def drop_delayed_before(self, offset: int) -> list[Span]:
+        """The log now begins at `offset`. Returns the delayed records that are lost."""
         if not self._firsts or self._firsts[0] >= offset:
             return []
         lost = []

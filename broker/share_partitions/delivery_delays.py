@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+import sys
+from collections.abc import Callable, Sequence, Set
 from functools import partial
 
 from millstream.broker.config.group_configs import GroupConfig
@@ -18,10 +19,16 @@ from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
-from millstream.broker.share_coordinator.state_batches import StateBatch
+from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch
 from millstream.broker.share_partitions.delayed_records import DelayedRecords
-from millstream.broker.share_partitions.due_times import find_delayed, newest_due_ms, newest_due_times
-from millstream.broker.share_partitions.log_reader import READ_BYTES, LogReader, Scan, isolation_of
+from millstream.broker.share_partitions.due_times import (
+    UNREADABLE,
+    Delayed,
+    find_delayed,
+    newest_due_ms,
+    newest_due_times,
+)
+from millstream.broker.share_partitions.log_reader import READ_BYTES, LogReader, Scan, isolation_of, scan
 from millstream.broker.share_partitions.record_locks import RecordLocks
 from millstream.broker.share_partitions.record_ranges import Span
 from millstream.broker.share_partitions.skipped_time import SkippedTime, skipped_ms
@@ -36,7 +43,9 @@ CLOCK_CHECK_MS = 10_000
 
 
 class DeliveryDelays:
-    """Moves records between `locks` and its own index. `on_free` is called when records can be acquired."""
+    """Moves records between `locks` and its own index. `on_free` is called when records can be acquired.
+
+    `on_unreadable` gets what to store for records that become dead letters, because their due time cannot be read."""
 
     def __init__(
         self,
@@ -50,6 +59,7 @@ class DeliveryDelays:
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
         on_free: Callable[[], None],
+        on_unreadable: Callable[[tuple[StateBatch, ...]], None],
         skipped: Sequence[SkippedTime] = (),
     ) -> None:
         self._name = name
@@ -61,6 +71,7 @@ class DeliveryDelays:
         self._loop = loop
         self._slices = slices
         self._on_free = on_free
+        self._on_unreadable = on_unreadable
         self._skipped = skipped
         self._records = locks.delayed = DelayedRecords(locks.take_untouched())
         self._checking: asyncio.Task[None] | None = None
@@ -71,7 +82,7 @@ class DeliveryDelays:
         self._timer: asyncio.TimerHandle | None = None
         self._wakes_at_ms = 0
         # Warnings are logged once.
-        self._was_full = self._has_warned = False
+        self._was_full = self._has_warned = self._had_unreadable = False
 
     @property
     def count(self) -> int:
@@ -122,16 +133,27 @@ class DeliveryDelays:
         return given_up
 
     def _drop_deleted(self, config: GroupConfig) -> tuple[StateBatch, ...]:
-        given_up: tuple[StateBatch, ...] = ()
         offset = self._partition.log_start_offset
-        if offset > self._locks.start_offset:
-            if lost := self._records.drop_before(offset):
-                count = sum(last - first + 1 for first, last in lost)
-                logger.warning(
-                    "%s has lost %d delayed records: the topic deleted them before they were due", self._name, count
-                )
-                given_up = self._locks.give_up(lost, config)
-            self._locks.drop_before(offset, config)
+        if offset <= self._locks.start_offset:
+            return ()
+        self._locks.add_new(offset)
+        delayed, unchecked = self._records.drop_delayed_before(offset), self._records.drop_unchecked_before(offset)
+        if delayed:
+            logger.warning(
+                "%s has lost %d delayed records: the topic deleted them before they were due",
+                self._name,
+                _count(delayed),
+            )
+        if unchecked:
+            logger.warning(
+                "%s has lost up to %d records: the topic deleted them before they were delivered",
+                self._name,
+                _count(unchecked),
+            )
+        # Without workers, nobody has read their due times. More than can be delayed are a backlog that was purged.
+        may_be_delayed = unchecked if _count(unchecked) <= config.share_delivery_delay_max_records else []
+        given_up = self._locks.give_up(sorted([*delayed, *may_be_delayed]), config)
+        self._locks.drop_before(offset, config)
         return given_up
 
     def still_expired(self, found: Scan, oldest_ms: int) -> list[Span] | None:
@@ -220,10 +242,11 @@ class DeliveryDelays:
         while self._must_check():
             offset = self._records.next_unchecked
             assert offset is not None
-            data, _ = self._log.read(offset, self._config, max_bytes=READ_BYTES, at_least_one_batch=True)
+            data, aborted = self._log.read(offset, self._config, max_bytes=READ_BYTES, at_least_one_batch=True)
             if not data:
                 return  # They may be in object storage. Members are notified when they have arrived.
-            if await self._slices.run(self._check_batches(data, offset)):
+            hidden = set(scan(data, offset, aborted, records_max=sys.maxsize).hidden) if aborted else set()
+            if await self._slices.run(self._check_batches(data, offset, hidden)):
                 self._on_free()
 
     def _checked(self, checking: asyncio.Task[None]) -> None:
@@ -239,8 +262,8 @@ class DeliveryDelays:
         self._error = error
         self._on_free()
 
-    def _check_batches(self, data: bytes | memoryview, start_offset: int) -> Steps[bool]:
-        """Returns whether members can acquire more."""
+    def _check_batches(self, data: bytes | memoryview, start_offset: int, hidden: Set[Span]) -> Steps[bool]:
+        """Returns whether members can acquire more. The batches in `hidden` have no jobs, because they are aborted."""
         has_due = False
         for position, header in iterate_batches(data):
             # The rule may change meanwhile. Then earlier records are unchecked again.
@@ -248,7 +271,7 @@ class DeliveryDelays:
                 config = self._config
                 earlier_ms = skipped_ms(self._skipped, header.max_timestamp) if self._skipped else 0
                 find = {"delay_ms": config.share_delivery_delay_ms, "now_ms": self._clock.now_ms() + earlier_ms}
-                if header.is_control:
+                if header.is_control or Span(header.base_offset, header.last_offset) in hidden:
                     delayed = []
                 elif _is_short(header):
                     delayed = find_delayed(data, position, header, **find)
@@ -257,19 +280,42 @@ class DeliveryDelays:
                     yield finding
                     delayed = finding.result()
                 if config.share_delivery_delay_ms == self._config.share_delivery_delay_ms:
-                    if earlier_ms:
-                        delayed = [each._replace(due_ms=each.due_ms - earlier_ms) for each in delayed]
-                    due = self._records.add_checked(header.last_offset, delayed)
-                    self._locks.add_due(due)
-                    has_due = has_due or bool(due)
-                    if delayed:
-                        self._warn_if_deleted_earlier(header, delayed[-1].due_ms)
-                        self._schedule()
+                    has_due = self._add_checked(header, delayed, earlier_ms) or has_due
                 yield
             start_offset = max(start_offset, header.next_offset)
             if not self._must_check():
                 break
         return has_due
+
+    def _add_checked(self, header: BatchHeader, found: Sequence[Delayed], earlier_ms: int) -> bool:
+        """Returns whether members can acquire more."""
+        unreadable = [Span(each.first, each.last) for each in found if each.due_ms == UNREADABLE]
+        has_queue, delay_ms = bool(self._config.errors_deadletterqueue_topic_name), self._config.share_delivery_delay_ms
+        if unreadable and delay_ms and not has_queue:
+            usual_ms = header.max_timestamp + delay_ms
+            found = [each._replace(due_ms=usual_ms) if each.due_ms == UNREADABLE else each for each in found]
+        delayed = [each._replace(due_ms=each.due_ms - earlier_ms) for each in found if each.due_ms != UNREADABLE]
+        due = self._records.add_checked(header.last_offset, delayed)
+        self._locks.add_due(due)
+        if delayed:
+            self._warn_if_deleted_earlier(header, delayed[-1].due_ms)
+            self._schedule()
+        if unreadable:
+            self._refuse(unreadable, has_queue=has_queue)
+        return bool(due)
+
+    def _refuse(self, unreadable: Sequence[Span], *, has_queue: bool) -> None:
+        """Without a dead letter queue, these jobs are delivered. Otherwise they would be lost."""
+        if not self._had_unreadable:
+            self._had_unreadable = True
+            logger.warning(
+                "%s has records whose header deliver-at or deliver-after cannot be read, first at offset %d: they %s",
+                self._name,
+                unreadable[0].first,
+                "become dead letters" if has_queue else "are delivered like those without it",
+            )
+        if has_queue and (dead := self._locks.archive(unreadable, RecordState.ARCHIVING)):
+            self._on_unreadable(dead)
 
     def _warn_if_deleted_earlier(self, header: BatchHeader, due_ms: int) -> None:
         log = self._partition.log.config
@@ -286,3 +332,7 @@ class DeliveryDelays:
 def _is_short(header: BatchHeader) -> bool:
     """Whether the records can be read on the event loop."""
     return header.compression is Compression.NONE and header.size_bytes <= DECODED_AT_ONCE_BYTES_MAX
+
+
+def _count(spans: Sequence[Span]) -> int:
+    return sum(last - first + 1 for first, last in spans)

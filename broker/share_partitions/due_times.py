@@ -2,27 +2,39 @@
 
 | header | value |
 |---|---|
-| `deliver-at` | Unix time in ms, as decimal text |
-| `deliver-after` | ms after the record's timestamp, as decimal text |
+| `deliver-at` | Unix time as decimal text, whose size shows the unit (s, ms, µs or ns); or ISO 8601 with a time zone |
+| `deliver-after` | time after the record's timestamp, as decimal text: ms, or with the unit ms, s, m, h or d |
 | `retry_topic-backoff-timestamp` | Unix time in ms, as Spring Kafka writes it: a big-endian number of up to 8 bytes |
 
-If there are several, the last one counts. Others that cannot be read are ignored, such as a time in microseconds.
+If there are several, the last one that can be read counts. A record with only unreadable ones is reported. A header
+with a null value counts as missing.
 """
 
 from __future__ import annotations
 
+import math
+import re
 from collections.abc import Iterable
+from contextlib import suppress
+from decimal import Decimal
 from typing import NamedTuple
 
+from millstream.broker.times import iso_milliseconds, looks_like_seconds
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.primitives import Buffer
 from millstream.protocol.records import BatchHeader, Record, read_record_block, read_records
 
 DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME = "deliver-at", "deliver-after", "retry_topic-backoff-timestamp"
-_NAMES = tuple(name.encode() for name in (DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME))
+_HEADERS = (DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME)
+_NAMES = tuple(name.encode() for name in _HEADERS)
 # The year 5138. A larger number is not in ms.
 TIME_MS_MAX = 10**14
-DIGITS_MAX = 15
+TEXT_BYTES_MAX = 64
+_NUMBER = re.compile(r"([-+]?\d+(?:\.\d*)?(?:e\+?\d\d?)?) ?(ms|s|m|min|h|d)?", re.ASCII | re.IGNORECASE)
+_MS_PER_UNIT = {"": 1, "ms": 1, "s": 1000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+_TIME_WITH_ZONE = re.compile(r".+[Tt_ ].+(?:[Zz]|[-+]\d\d(?::?\d\d)?)", re.ASCII)
+# The due time of records whose header cannot be read.
+UNREADABLE = -1
 SPRINGS_BYTES_MAX = 8
 # Batches of producers unpack to less. See handlers/produce.
 UNPACKED_BYTES_MAX = 256 * 1024 * 1024
@@ -37,7 +49,7 @@ class Delayed(NamedTuple):
 
 
 def find_delayed(data: Buffer, position: int, header: BatchHeader, *, delay_ms: int, now_ms: int) -> list[Delayed]:
-    """The records of the batch at `position` that are not due at `now_ms`."""
+    """The records of the batch at `position` that are not due at `now_ms`, and those that are UNREADABLE."""
     found: list[Delayed] = []
     # Without a delay, a record is due at once, also if the clock of its producer is fast.
     has_delay = delay_ms > 0 and header.max_timestamp + delay_ms > now_ms
@@ -46,7 +58,7 @@ def find_delayed(data: Buffer, position: int, header: BatchHeader, *, delay_ms: 
         if stated_ms is None and not delay_ms:
             continue
         due_ms = record.timestamp + delay_ms if stated_ms is None else stated_ms
-        if due_ms <= now_ms:
+        if due_ms <= now_ms and stated_ms != UNREADABLE:
             continue
         if found and found[-1].last + 1 == record.offset and found[-1].due_ms == due_ms:
             found[-1] = found[-1]._replace(last=record.offset)
@@ -82,20 +94,46 @@ def _records_with_delay(data: Buffer, position: int, header: BatchHeader, *, has
 
 def due_time_ms(record: Record, delay_ms: int) -> int:
     stated_ms = _stated_time_ms(record)
-    return record.timestamp + delay_ms if stated_ms is None else stated_ms
+    return record.timestamp + delay_ms if stated_ms is None or stated_ms == UNREADABLE else stated_ms
 
 
 def _stated_time_ms(record: Record) -> int | None:
-    """The due time in the headers."""
+    """The due time in the headers, or UNREADABLE. None if there is no such header."""
     stated_ms = None
     for name, value in record.headers:
-        if not value:
+        if value is None or name not in _HEADERS:
             continue
-        found_ms = TIME_MS_MAX
-        if name == SPRINGS_DUE_TIME and len(value) <= SPRINGS_BYTES_MAX:
-            found_ms = int.from_bytes(value, "big", signed=True)
-        elif name in (DELIVER_AT, DELIVER_AFTER) and value.isdigit() and len(value) <= DIGITS_MAX:
-            found_ms = int(value) + (record.timestamp if name == DELIVER_AFTER else 0)
-        if found_ms < TIME_MS_MAX:
-            stated_ms = found_ms
+        found_ms = _time_ms(name, value, record.timestamp) if 0 < len(value) <= TEXT_BYTES_MAX else None
+        if found_ms is not None and found_ms < TIME_MS_MAX:
+            stated_ms = max(found_ms, 0)
+        elif stated_ms is None:
+            stated_ms = UNREADABLE
     return stated_ms
+
+
+def _time_ms(name: str, value: bytes, timestamp: int) -> int | None:
+    """Fractions of a ms are rounded up, so that no job is early."""
+    if name == SPRINGS_DUE_TIME:
+        return int.from_bytes(value, "big", signed=True) if len(value) <= SPRINGS_BYTES_MAX else None
+    if name == DELIVER_AFTER and value.isdigit():
+        return timestamp + int(value)
+    text = value.decode("ascii", "replace").strip()
+    if match := _NUMBER.fullmatch(text):
+        number, unit = Decimal(match[1]), match[2] or ""
+        if name == DELIVER_AT:
+            return None if unit else _unix_ms(number)
+        # In upper case, M could also be a month.
+        return timestamp + math.ceil(number * _MS_PER_UNIT[unit]) if unit in _MS_PER_UNIT else None
+    if name == DELIVER_AT and _TIME_WITH_ZONE.fullmatch(text):
+        with suppress(ValueError):
+            return iso_milliseconds(text)
+    return None
+
+
+def _unix_ms(number: Decimal) -> int:
+    if looks_like_seconds(int(number)):
+        return math.ceil(number * 1000)
+    for _ in ("µs", "ns"):
+        if number >= TIME_MS_MAX:
+            number /= 1000
+    return math.ceil(number)

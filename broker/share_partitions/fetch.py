@@ -58,6 +58,9 @@ class FetchCall:
         self._acknowledged = acknowledged
         self._added = session.added
         self._limits = limits
+        self._config = partitions.config_of(session.group_id)
+        self._records_asked = limits.records
+        self._opened: Sequence[SharePartition] = ()
         self._partitions = partitions
         self._clock = clock
         self._loop = loop
@@ -71,7 +74,7 @@ class FetchCall:
         partitions = await self._slices.run(self._find_partitions())
         # Nobody would close share partitions that are opened after the end of the session.
         during_session = takewhile(lambda _: not self._session.has_ended, partitions)
-        opened = await self._partitions.open(self._session.group_id, during_session)
+        opened = self._opened = await self._partitions.open(self._session.group_id, during_session)
         loading = [each.loaded for each in opened if not each.loaded.done()]
         if loading:
             await asyncio.wait(loading, timeout=max_wait_ms / 1000)
@@ -98,6 +101,7 @@ class FetchCall:
         return partitions
 
     def _read(self, share_partitions: Collection[SharePartition]) -> Steps[None]:
+        is_limited = yield from self._apply_member_limit()
         for share_partition in share_partitions:
             if self._session.has_ended:
                 return  # Nobody would release the records.
@@ -116,6 +120,24 @@ class FetchCall:
                 if fetched.acquired:
                     self._fetched[topic_partition] = fetched
             yield
+        if is_limited and self._fetched and not self._limits.records:
+            session = self._session
+            self._partitions.member_limits.filled(session.group_id, session.member_id, self._clock.monotonic_ms())
+
+    def _apply_member_limit(self) -> Steps[bool]:
+        """Returns whether the member has a limit. It is checked before each read, because locks expire meanwhile."""
+        group_id, member_id, members = self._session.group_id, self._session.member_id, self._partitions.member_limits
+        if members.of(group_id, member_id, self._config) is None:
+            return False
+        held = 0
+        for share_partition in self._opened:
+            held += share_partition.held_by(member_id)
+            yield
+        if not held:
+            members.emptied(group_id, member_id, self._config, self._clock.monotonic_ms())
+        limit = members.of(group_id, member_id, self._config) or self._records_asked
+        self._limits.records, self._limits.is_strict = max(0, min(self._records_asked, limit - held)), True
+        return True
 
     def _read_now(self, share_partitions: Collection[SharePartition]) -> bool:
         finish(self._read(share_partitions))

@@ -23,6 +23,7 @@ acknowledge its records. This class has no I/O and no clock. Times are monotonic
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -74,6 +75,7 @@ class Reason(StrEnum):
     DELIVERED_TOO_OFTEN = "Offset delivery count exceeded the threshold."
     TOO_OLD = "Record is older than share.record.max.age.ms."
     DELETED = "Record was deleted before it was due."
+    UNREADABLE_DELAY = "Header deliver-at or deliver-after cannot be read."
 
 
 class DeadRecords(NamedTuple):
@@ -162,6 +164,17 @@ class RecordLocks:
         """The number of records that members have."""
         return sum(each.last - each.first + 1 for each in self._ranges if each.state is RecordState.ACQUIRED)
 
+    def held_by(self, member_id: str) -> int:
+        return sum(each.last - each.first + 1 for each in self._locked() if each.member_id == member_id)
+
+    def expired_counts(self, now_ms: int) -> Counter[str]:
+        """The number of records that `expire` would release, by member."""
+        counts: Counter[str] = Counter()
+        for each in self._locked():
+            if each.deadline_ms <= now_ms:
+                counts[each.member_id] += each.last - each.first + 1
+        return counts
+
     # --- acquiring ---------------------------------------------------------------------------------------------
 
     def may_grow(self, config: GroupConfig) -> bool:
@@ -191,7 +204,7 @@ class RecordLocks:
         if not batches or records_max <= 0:
             return [], ()
         self._extend(batches, config)
-        archived = self._archive(hidden, RecordState.ARCHIVED)
+        archived = self.archive(hidden, RecordState.ARCHIVED)
         acquired: list[Acquired] = []
         missing = records_max
         while missing > 0 and len(acquired) < ranges_max and (records := self._ranges.next_free()) is not None:
@@ -226,12 +239,13 @@ class RecordLocks:
 
         Returns what to store. The change takes effect at once."""
         self._extend(batches, config)
-        changed = self._archive(expired, _given_up(config))
+        changed = self.archive(expired, _given_up(config))
         self._drop_untouched()
         self._move_start()
         return changed
 
-    def _archive(self, spans: Iterable[Span], state: RecordState) -> tuple[StateBatch, ...]:
+    def archive(self, spans: Iterable[Span], state: RecordState) -> tuple[StateBatch, ...]:
+        """Give up the free records in `spans`. Returns what to store. The change takes effect at once."""
         archived = []
         for span in spans:
             for records in self._ranges.select(span):

@@ -236,6 +236,7 @@ class ShareMembers:
         # At once, because the next session of the member must not lose its records.
         for share_partition in self._partitions.of_group(session.group_id):
             share_partition.release(session.member_id)
+        self._partitions.member_limits.forget(session.group_id, session.member_id)
         task = self._settling[session] = self._loop.create_task(self._settle(session), name="release-shared-records")
         task.add_done_callback(lambda _: self._settling.pop(session))
 

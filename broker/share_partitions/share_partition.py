@@ -21,6 +21,7 @@ from millstream.broker.share_partitions.backoff import NO_BACKOFF, shortest_dead
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import DeadLetters, WaitingLetters, found_dead
 from millstream.broker.share_partitions.log_reader import EARLIEST, LogReader, divided, oldest_timestamp, scan
+from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.record_locks import (
     RANGES_MAX,
     RENEW,
@@ -95,6 +96,7 @@ class SharePartition:
         releasing: asyncio.Semaphore,
         on_closed: Callable[[SharePartition], None],
         queues: DeadLetterQueues,
+        member_limits: MemberLimits,
         remote_records: RemoteRecords | None = None,
         skipped: Sequence[SkippedTime] = (),
     ) -> None:
@@ -111,6 +113,7 @@ class SharePartition:
         self._slices = slices
         self._releasing = releasing
         self._on_closed = on_closed
+        self._member_limits = member_limits
         self.stored = StoredState(identity, leader_epoch, states, loop)
         self._locks = RecordLocks(0)
         self._unlocking: asyncio.TimerHandle | None = None
@@ -250,6 +253,10 @@ class SharePartition:
             self._schedule_unlocking()
         return fetched
 
+    def held_by(self, member_id: str) -> int:
+        """The number of records that the member has not acknowledged yet."""
+        return self._locks.held_by(member_id)
+
     def _has_more(self, config: GroupConfig) -> bool:
         return self._locks.next_offset < self._locks.end_offset or self._locks.may_grow(config)
 
@@ -327,10 +334,14 @@ class SharePartition:
                 loop=self._loop,
                 slices=self._slices,
                 on_free=self._notify,
+                on_unreadable=self._refuse_unreadable,
                 skipped=self._skipped,
             )
         if given_up := self._delays.update(config):
             self.stored.begin(self._store_change(given_up, Reason.DELETED))
+
+    def _refuse_unreadable(self, dead: tuple[StateBatch, ...]) -> None:
+        self.stored.begin(self._store_change(dead, Reason.UNREADABLE_DELAY))
 
     @property
     def delayed_jobs_count(self) -> int:
@@ -408,6 +419,8 @@ class SharePartition:
         self._unlocking = None
         now_ms = self._clock.monotonic_ms()
         has_ended = self._locks.end_backoff(now_ms)
+        for member_id, count in self._locks.expired_counts(now_ms).items():
+            self._member_limits.expired(self.identity.group_id, member_id, count)
         released = self._locks.expire(now_ms, self._config())
         self._schedule_unlocking()
         if released:

@@ -15,6 +15,7 @@ from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
+from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.share_partition import Jobs, SharePartition
 from millstream.broker.share_partitions.skipped_time import SkippedTime
 from millstream.protocol.errors import ErrorCode
@@ -53,6 +54,7 @@ class SharePartitionTable:
         self._loading: set[asyncio.Task[None]] = set()
         self._releasing = asyncio.Semaphore(RELEASES_AT_ONCE)
         self._skipped: list[SkippedTime] = []
+        self.member_limits = MemberLimits()
 
     def find(self, identity: SharePartitionId) -> SharePartition | None:
         return self._by_id.get(identity)
@@ -122,6 +124,7 @@ class SharePartitionTable:
             releasing=self._releasing,
             on_closed=self._remove,
             queues=self._queues,
+            member_limits=self.member_limits,
             remote_records=self._remote_records,
             skipped=self._skipped,
         )

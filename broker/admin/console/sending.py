@@ -53,7 +53,7 @@ from millstream.broker.schemas.value_schemas import AskRegistry, ValueSchema, fi
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
 from millstream.broker.services.end_offsets import Connect
 from millstream.protocol.partitioner import partition_of
-from millstream.protocol.records import Header, Record, build_batch
+from millstream.protocol.records import Header, Record
 
 TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
 # Pages with messages are also useful without the registry, so they do not wait longer for it.
@@ -310,10 +310,10 @@ async def _produce(
         partition = 0 if key is None else partition_of(key, len(topic.partitions))
     if partition >= len(topic.partitions):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
-    batch = build_batch([Record(0, visitor.services.clock.now_ms(), key, value, list(headers))])
+    record = Record(0, visitor.services.clock.now_ms(), key, value, list(headers))
     client = TopicClient(topic, connect)
     try:
-        offset = await client.produce(partition, batch)
+        offset = await client.produce_record(partition, record)
     finally:
         client.close()
     if offset is None:

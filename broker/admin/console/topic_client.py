@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from millstream.broker.admin.console.found_records import Fetched
+from millstream.broker.client.producer import STRONGER_COMPRESSION
+from millstream.broker.event_loop.background import in_worker
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import IsolationLevel
@@ -31,6 +33,7 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsResponse,
     DeleteRecordsTopic,
 )
+from millstream.protocol.records import Compression, Record, build_batch
 
 EARLIEST = -2
 DELETE_RECORDS_VERSION = 2
@@ -57,6 +60,7 @@ class TopicClient:
         self._connect = connect
         self._peers: dict[int, PeerConnection] = {}
         self._lost: set[int] = set()
+        self._was_too_large = False
         self.notes: list[str] = []
 
     def close(self) -> None:
@@ -137,10 +141,21 @@ class TopicClient:
             return None
         written = response.responses[0].partition_responses[0]
         if written.error_code:
+            self._was_too_large = written.error_code == ErrorCode.MESSAGE_TOO_LARGE
             reason = written.error_message or ErrorCode(written.error_code).name
             self._note(f"Partition {partition} refused the message: {reason}.")
             return None
         return written.base_offset
+
+    async def produce_record(self, partition: int, record: Record) -> int | None:
+        """Like `produce`. A record that is too large for the topic is compressed, as its first producer may have."""
+        compression, notes_count = Compression.NONE, len(self.notes)
+        while True:
+            offset = await self.produce(partition, await in_worker(build_batch, [record], compression=compression))
+            if offset is not None or not self._was_too_large or compression not in STRONGER_COMPRESSION:
+                return offset
+            compression, self._was_too_large = STRONGER_COMPRESSION[compression], False
+            del self.notes[notes_count:]
 
     async def delete_records(self, offsets: Mapping[int, int]) -> None:
         """Delete the records before these offsets, by partition."""

@@ -68,6 +68,16 @@ class StatePartitions:
         done = self.initializing.intersection(partitions)
         return replace(self, initializing=self.initializing - done, initialized=self.initialized | done)
 
+    def added_later(self, partitions: Collection[Partition]) -> frozenset[Partition]:
+        """Those that were added to a topic after the group began to read it.
+
+        A group may have states for only some partitions, because their offsets were set by hand. It has read none of
+        the others, but only a higher partition can be newer."""
+        highest: dict[bytes, int] = {}
+        for topic_id, index in self.initialized:
+            highest[topic_id] = max(index, highest.get(topic_id, index))
+        return frozenset((topic_id, index) for topic_id, index in partitions if index > highest.get(topic_id, index))
+
     def begin_deleting(self, topic_ids: Collection[bytes]) -> StatePartitions:
         rest = self.without(topic_ids)
         return replace(rest, deleting=rest.deleting.union(topic_ids), names=self.names)

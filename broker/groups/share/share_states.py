@@ -78,13 +78,17 @@ class GroupShareStates:
             # Usually another member does the same. If not, the next heartbeat creates the states.
             async with lock:
                 return
+
+        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
+            missing = group.uninitialized()
+            # KAFKA-20742: share.auto.offset.reset is for new topics. In an added partition, it would skip jobs.
+            added = group.states.added_later(missing)
+            decision.reply(reply, ({each: 0 if each in added else NO_START_OFFSET for each in missing}, group.epoch))
+
         async with lock:
-            change: _Change = await self._ask(
-                group_id,
-                lambda group, decision, reply: decision.reply(reply, _Change(group.uninitialized(), group.epoch)),
-            )
-            if change.partitions:
-                await self._initialize(group_id, dict.fromkeys(change.partitions, NO_START_OFFSET), change.epoch)
+            start_offsets, epoch = await self._ask(group_id, rule)
+            if start_offsets:
+                await self._initialize(group_id, start_offsets, epoch)
 
     async def set_start_offsets(
         self, group_id: str, start_offsets: Mapping[Partition, int]

@@ -120,6 +120,19 @@ def test_copy_of_a_message_has_the_same_key(cluster: millstream.Cluster, console
     assert [by_offset[number] for number in range(10)] == [key.encode().hex(" ") for key in keys] * 2
 
 
+def test_message_that_only_fits_with_compression_is_sent_again(
+    cluster: millstream.Cluster, console: ConsoleClient
+) -> None:
+    cluster.create_topic("large", partitions=1, configs={"max.message.bytes": 10_000})
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "compression.type": "lz4"})
+    producer.produce("large", key="report", value="a line\n" * 10_000)
+    assert producer.flush(TIMEOUT_S) == 0
+
+    console.change("/topics/large/copies", partition="0", offset="0")
+
+    assert [each.value for each in cluster.records("large")] == [b"a line\n" * 10_000] * 2
+
+
 def test_copy_of_a_message_keeps_an_empty_key(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("blank", partitions=4)
     console.change("/topics/blank/lines", lines='{"key": "", "value": "a"}', format="json")

@@ -47,6 +47,8 @@ BROKER_DIFFERENCES = {
     "group.initial.rebalance.delay.ms": OTHER_DEFAULT,
     "group.share.assignment.interval.ms": OTHER_DEFAULT,
     "group.share.heartbeat.interval.ms": OTHER_DEFAULT,
+    "group.share.max.delivery.count.limit": OTHER_DEFAULT,
+    "group.share.max.record.lock.duration.ms": OTHER_DEFAULT,
     "group.share.min.heartbeat.interval.ms": OTHER_DEFAULT,
     "group.streams.assignment.interval.ms": OTHER_DEFAULT,
     "group.streams.heartbeat.interval.ms": OTHER_DEFAULT,

@@ -261,6 +261,57 @@ def test_deleted_jobs_become_dead_letters(jobs: Jobs, caplog: pytest.LogCaptureF
     assert jobs.take() == [3]
 
 
+def test_jobs_that_are_deleted_without_workers_become_dead_letters(
+    jobs: Jobs, caplog: pytest.LogCaptureFixture
+) -> None:
+    jobs.create_queue()
+    jobs.group_settings["errors.deadletterqueue.topic.name"] = QUEUE
+    jobs.write(("deliver-after", HOUR_MS), None)
+    jobs.answer(ACCEPT, *jobs.take())
+    jobs.restart_leader()
+    jobs.write(("deliver-after", HOUR_MS))
+
+    jobs.source.log.advance_log_start(3)
+    jobs.shared = jobs.open()
+    assert jobs.take() == []
+
+    assert "lost up to 2 records" in caplog.text
+    assert [headers_of(each)["offset"] for each in jobs.letters()] == ["0", "2"]
+
+
+def write_with_unreadable_delay(jobs: Jobs) -> None:
+    now_ms = jobs.clock.now_ms()
+    delays = [b"0", b"tomorrow", b"0"]
+    records = [Record(place, now_ms, None, b"job", [("deliver-after", each)]) for place, each in enumerate(delays)]
+    jobs.source.append(build_batch(records), now_ms=now_ms)
+    jobs.loop.settle()
+
+
+def test_job_with_an_unreadable_delay_becomes_a_dead_letter(jobs: Jobs) -> None:
+    jobs.create_queue()
+    jobs.group_settings["errors.deadletterqueue.topic.name"] = QUEUE
+    write_with_unreadable_delay(jobs)
+
+    assert jobs.take() == [0, 2]
+
+    assert [(headers_of(each)["offset"], headers_of(each)["message"]) for each in jobs.letters()] == [
+        ("1", "Header deliver-at or deliver-after cannot be read.")
+    ]
+
+
+def test_unreadable_delay_is_logged_and_that_of_the_group_applies_when_there_is_no_queue(
+    jobs: Jobs, caplog: pytest.LogCaptureFixture
+) -> None:
+    jobs.group_settings["share.delivery.delay.ms"] = "1000"
+    write_with_unreadable_delay(jobs)
+
+    assert jobs.take() == [0, 2]
+    jobs.loop.advance(1000)
+    assert jobs.take() == [1]
+    assert "deliver-after cannot be read, first at offset 1" in caplog.text
+    assert "tomorrow" not in caplog.text
+
+
 def test_leader_warns_of_jobs_that_the_topic_deletes_earlier(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
     jobs.write(("deliver-after", 6 * 24 * HOUR_MS))
     jobs.take()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.share_partitions.due_times import Delayed, due_time_ms, find_delayed
+from millstream.broker.share_partitions.due_times import UNREADABLE, Delayed, due_time_ms, find_delayed
 from millstream.protocol.records import Compression, Header, Record, build_batch, read_batch_header
 
 WRITTEN_MS = 1_700_000_000_000
@@ -22,7 +22,7 @@ SPRINGS = "retry_topic-backoff-timestamp"
         ([("deliver-after", b"7"), ("deliver-at", b"soon")], 7),
         ([("deliver-at", b"")], 50),
         ([("deliver-at", None)], 50),
-        ([("deliver-at", b"1700000003000000")], 50),
+        ([("deliver-at", b"1700000003000000")], 3000),
         ([("deliver-after", b"9" * 5000)], 50),
         ([(SPRINGS, b"\x7f" * 9)], 50),
     ],
@@ -32,6 +32,53 @@ def test_due_time_follows_from_the_last_header_that_can_be_read(headers: list[He
     record = Record(0, WRITTEN_MS, None, b"job", headers)
 
     assert due_time_ms(record, delay_ms=50) == WRITTEN_MS + after_ms
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "after_ms"),
+    [
+        ("deliver-after", "60000.0", 60_000),
+        ("deliver-after", "0.2", 1),
+        ("deliver-after", "6e4", 60_000),
+        ("deliver-after", " 60s\n", 60_000),
+        ("deliver-after", "1.5 h", 5_400_000),
+        ("deliver-after", "250ms", 250),
+        ("deliver-after", "-5", -5),
+        ("deliver-at", "1700000003", 3000),
+        ("deliver-at", "1700000003.25", 3250),
+        ("deliver-at", "1700000003000.5", 3001),
+        ("deliver-at", "1.700000003E12", 3000),
+        ("deliver-at", "1700000003000000000", 3000),
+        ("deliver-at", "2023-11-14T22:13:23Z", 3000),
+        ("deliver-at", "2023-11-14 23:13:23.500000+01:00", 3500),
+    ],
+)
+def test_times_are_read_as_programs_write_them(name: str, text: str, after_ms: int) -> None:
+    record = Record(0, WRITTEN_MS, None, b"job", [(name, text.encode())])
+
+    assert due_time_ms(record, delay_ms=0) == WRITTEN_MS + after_ms
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("deliver-at", b"2023-11-14T22:13:23"),
+        ("deliver-at", b"2023-11-14"),
+        ("deliver-at", b"60s"),
+        ("deliver-at", b"1e99"),
+        ("deliver-after", b"1M"),
+        ("deliver-after", b"1,5"),
+        ("deliver-after", b"nan"),
+        ("deliver-after", b""),
+        ("deliver-after", (60_000).to_bytes(8, "big")),
+    ],
+)
+def test_ambiguous_time_is_not_guessed(name: str, value: bytes) -> None:
+    batch = build_batch([Record(0, WRITTEN_MS, None, b"job", [(name, value)])])
+
+    found = find_delayed(batch, 0, read_batch_header(batch), delay_ms=0, now_ms=WRITTEN_MS)
+
+    assert found == [Delayed(UNREADABLE, 0, 0)]
 
 
 @pytest.mark.parametrize("compression", [Compression.NONE, Compression.LZ4])

@@ -190,3 +190,18 @@ def test_progress_of_a_redrive_is_not_deleted_with_all_groups(
     names = capsys.readouterr().out.split()
     assert "letters-redrive" in names
     assert "billing" not in names
+
+
+def test_member_gets_fewer_jobs_after_its_locks_expired_and_more_when_it_is_fast(cluster: millstream.Cluster) -> None:
+    jobs = Jobs(cluster, "slow")
+    configure_group(cluster.bootstrap, "slow", share_delivery_delay_enable="false")
+    jobs.write(*[(b"job", None)] * 40)
+    member = jobs.member
+    assert member.take(max_wait_ms=MAX_WAIT_MS) == [(0, 39, 1, ErrorCode.NONE)]
+
+    cluster.pass_queue_time(60)
+
+    assert member.take(max_wait_ms=MAX_WAIT_MS) == [(0, 9, 2, ErrorCode.NONE)]
+    assert member.take() == []
+    assert member.acknowledge(0, 9, ACCEPT) is ErrorCode.NONE
+    assert member.take() == [(10, 29, 2, ErrorCode.NONE)]

@@ -1,0 +1,142 @@
+"""Jobs run once and do not vanish, with confluent-kafka's ShareConsumer and its default settings."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from confluent_kafka import AcknowledgeType, ShareConsumer
+from support.processes.confluent import deliver, producer
+from support.processes.share_consumers import configure_group
+
+import millstream
+from millstream.broker.cli.app import run
+
+GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "queues.md"
+DEADLINE_S = 60
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[millstream.Cluster]:
+    with millstream.Cluster() as cluster:
+        yield cluster
+
+
+@pytest.fixture(autouse=True)
+def _bootstrap(cluster: millstream.Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MILLSTREAM_BOOTSTRAP_SERVERS", cluster.bootstrap)
+
+
+def work(cluster, topic, count, answer=AcknowledgeType.ACCEPT):
+    """A worker answers `count` jobs, and stops. Its group has the name of the topic. Returns the jobs of each poll."""
+    worker = ShareConsumer(
+        {"bootstrap.servers": cluster.bootstrap, "group.id": topic, "share.acknowledgement.mode": "explicit"}
+    )
+    worker.subscribe([topic])
+    polls, deadline = [], time.monotonic() + DEADLINE_S
+    try:
+        while sum(map(len, polls)) < count:
+            assert time.monotonic() < deadline, polls
+            messages = [each for each in worker.poll(0.2) if not each.error()]
+            for message in messages:
+                worker.acknowledge(message, answer)
+            if messages:
+                polls.append([each.value() for each in messages])
+        worker.commit_sync()
+    finally:
+        worker.close()
+    return polls
+
+
+class AllDone(Exception):
+    pass
+
+
+def test_worker_of_the_guide_holds_one_job_at_a_time(cluster: millstream.Cluster) -> None:
+    commands, program = re.findall(r"```(?:python)?\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
+    for command in commands.splitlines():
+        assert run(shlex.split(command)[1:]) == 0
+    jobs = [b"photo %d" % number for number in range(10)]
+    cluster.produce("photos", jobs)
+    done = []
+
+    def make_thumbnail(value: bytes) -> None:
+        done.append(value)
+        if len(done) == 3:
+            # This job takes long. Meanwhile, another worker gets the rest of the same batch.
+            other = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "thumbnails"})
+            other.subscribe(["photos"])
+            while len(done) < len(jobs):
+                done.extend(each.value() for each in other.poll(0.2))
+            other.close()
+            raise AllDone
+
+    names = {"make_thumbnail": make_thumbnail}
+    with pytest.raises(AllDone):
+        exec(program.replace("127.0.0.1:9092", cluster.bootstrap), names)
+    names["worker"].close()
+
+    assert done == jobs
+
+
+def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: millstream.Cluster) -> None:
+    cluster.create_topic("limited", partitions=3)
+    configure_group(cluster.bootstrap, "limited", share_auto_offset_reset="earliest", share_member_max_record_locks="4")
+    jobs = [{"value": b"%d" % number, "partition": number % 3} for number in range(30)]
+    deliver(producer(cluster.bootstrap), "limited", jobs)
+
+    polls = work(cluster, "limited", len(jobs))
+
+    assert max(map(len, polls)) == 4
+    assert sorted(value for poll in polls for value in poll) == sorted(job["value"] for job in jobs)
+
+
+def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -> None:
+    cluster.create_topic("growing", partitions=1)
+    assert run(["groups", "reset-offsets", "growing", "--share", "-t", "growing", "--to-latest", "--execute"]) == 0
+    assert run(["topics", "alter", "growing", "--partitions", "2"]) == 0
+    deliver(producer(cluster.bootstrap), "growing", [{"value": b"%d" % each, "partition": each} for each in (0, 1)])
+
+    assert sorted(value for poll in work(cluster, "growing", 2) for value in poll) == [b"0", b"1"]
+
+
+def test_group_may_lock_jobs_for_an_hour_and_try_them_25_times(capsys: pytest.CaptureFixture[str]) -> None:
+    alter = ["configs", "alter", "group", "patient", "--set"]
+
+    assert run([*alter, f"share.record.lock.duration.ms={HOUR_MS}", "--set", "share.delivery.count.limit=25"]) == 0
+    assert run([*alter, "share.delivery.count.limit=26"]) != 0
+    assert "group.share.max.delivery.count.limit" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("kind", ["large", "clock-ahead", "delayed", "delayed-by-group"])
+def test_failed_job_comes_again_at_once_after_a_redrive(cluster: millstream.Cluster, kind: str) -> None:
+    now_ms = time.time_ns() // 1_000_000
+    job = {"key": b"user 7", "value": b"welcome", "headers": [("trace", b"1")]} | {
+        "large": {"value": b"a line\n" * 100_000},
+        "clock-ahead": {"timestamp": now_ms + HOUR_MS // 2},
+        "delayed": {"timestamp": now_ms - 2 * HOUR_MS, "headers": [("deliver-after", b"1h")]},
+        "delayed-by-group": {"timestamp": now_ms - 2 * HOUR_MS},
+    }[kind]
+    cluster.create_topic(kind, configs={"max.message.bytes": 100_000})
+    cluster.create_topic(f"dlq.{kind}", configs={"errors.deadletterqueue.group.enable": "true"})
+    configure_group(
+        cluster.bootstrap,
+        kind,
+        share_auto_offset_reset="earliest",
+        errors_deadletterqueue_topic_name=f"dlq.{kind}",
+        share_delivery_delay_enable="true",
+        share_delivery_delay_ms=str(HOUR_MS if kind == "delayed-by-group" else 0),
+    )
+    deliver(producer(cluster.bootstrap, compression_type="lz4"), kind, [job])
+    work(cluster, kind, 1, AcknowledgeType.REJECT)
+    while not cluster.records(f"dlq.{kind}"):
+        pass  # The dead letter is written after the acknowledgement.
+
+    assert run(["groups", "redrive", kind, "--execute"]) == 0
+
+    assert work(cluster, kind, 1) == [[job["value"]]]
