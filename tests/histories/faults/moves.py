@@ -34,7 +34,7 @@ class Moves(Feature):
         replicas = await wait_until_in_sync(run)
         kept = {}
         for partition in run.partitions():
-            is_everywhere = len(replicas[partition]) == len(ids)
+            is_everywhere = len(replicas[partition]) == len(ids) > 1
             kept[partition] = replicas[partition][: -1 if is_everywhere and random.random() < 0.5 else None]
         await self._reassign(kept)
         await self._reassign({each: own + [id for id in ids if id not in own][:1] for each, own in kept.items()})
