@@ -45,6 +45,9 @@ from millstream.broker.log.unsynced_tail import VerifiedBatches
 from millstream.protocol.records import BatchHeader, iterate_batches
 from millstream.wal import StorageError
 
+# Disk space that a replay leaves free when it writes records again that it has removed. The rest of a start needs it.
+REWRITE_FREE_BYTES_MIN = 256 * 1024
+
 
 @dataclass(slots=True)
 class LogReplay:
@@ -75,6 +78,8 @@ class LogReplay:
     begins_later: bool = False
     # Entries with a lower sequence do not apply: a later one replaces them, see `SyncedLogs`.
     first_sequence: int = 0
+    # What this replay has removed from the segments. It may use that space again, also on a full disk.
+    freed_bytes: int = 0
 
     @property
     def has_unjournalled(self) -> bool:
@@ -137,6 +142,7 @@ class LogReplay:
         self.journalled_end = max(self.journalled_end, min(entry.offset, end_offset))
 
     def _restart(self, offset: int) -> None:
+        self.freed_bytes += self.log.size_bytes
         self.log.truncate_fully_and_start_at(offset)
         self.verified = VerifiedBatches(offset)
         self.journalled_end = self.start_offset = offset
@@ -175,13 +181,21 @@ class LogReplay:
                 if log.log_end_offset != expected:
                     self.hole = f"offsets {log.log_end_offset} to {expected} are missing"
                     break
-                self.reserve_space(header.size_bytes)
+                self._take_space(header.size_bytes)
                 # Copied, because the journal reuses its buffer.
                 log.appender.append_stored(memoryview(bytes(records[position : position + header.size_bytes])), header)
                 self.verified.add(header)
             expected = header.next_offset
             self.journalled_end = max(self.journalled_end, expected)
         log.write_out()
+
+    def _take_space(self, size_bytes: int) -> None:
+        """Raises StorageError if the disk is full. Removed files free nothing if a snapshot still has them."""
+        log = self.log
+        if size_bytes <= self.freed_bytes and log.disk.free_bytes(log.directory) - size_bytes >= REWRITE_FREE_BYTES_MIN:
+            self.freed_bytes -= size_bytes
+        else:
+            self.reserve_space(size_bytes)
 
     def _has(self, header: BatchHeader) -> bool:
         first = self.log.segments[0].base_offset
@@ -195,7 +209,10 @@ class LogReplay:
 
     def _cut(self, offset: int) -> None:
         self.log.write_out()
+        size_bytes = self.log.segments.size_from(offset)
+        first = self.log.segments.index_of(offset)
         self.log.truncate_to(offset)
+        self.freed_bytes += size_bytes - sum(segment.size_bytes for segment in self.log.segments[first:])
         self.verified.truncate_to(offset)
         self.journalled_end = min(self.journalled_end, self.log.log_end_offset)
         self.verified.start_offset = min(self.verified.start_offset, self.log.log_end_offset)

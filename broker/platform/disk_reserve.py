@@ -53,19 +53,25 @@ class DiskReserve:
             return 0
 
     def release_for_start(self) -> None:
-        self._release(keep_bytes=0)
+        """Call `restore` after the replay of the journal. Until then, no records are refused, and no space is taken
+        back: the replay may remove records and write them again."""
+        with self._lock:
+            self._release(keep_bytes=0)
 
     def release(self) -> None:
         """Make room for a change of the metadata, such as the deletion of a topic."""
-        self._release(keep_bytes=self._part_bytes)
+        with self._lock:
+            if self._release(keep_bytes=self._part_bytes):
+                self._set_in_use(True)
 
-    def _release(self, *, keep_bytes: int) -> None:
-        with self._lock, suppress(OSError):
+    def _release(self, *, keep_bytes: int) -> bool:
+        with suppress(OSError):
             kept_bytes = self.kept_bytes
             missing_bytes = self._part_bytes - disk_space(self._directory).usable_bytes if kept_bytes else 0
             if missing_bytes > 0 and kept_bytes > keep_bytes:
                 os.truncate(self._path, max(keep_bytes, kept_bytes - missing_bytes))
-                self._set_in_use(True)
+                return True
+        return False
 
     def restore(self) -> None:
         """Occupy the whole reserve if the disk has room for it. Otherwise it is in use."""

@@ -11,6 +11,7 @@ What happens when space is free again depends on the write that failed:
 from __future__ import annotations
 
 import os
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -242,6 +243,33 @@ def test_no_record_is_lost_when_a_broker_is_killed_on_a_full_disk(
 
     with Wire(broker.bootstrap) as wire:
         producer.check(wire)
+
+
+@pytest.mark.parametrize("batches", [20, pytest.param(1200, marks=pytest.mark.exhaustive)])
+def test_partition_that_the_replay_writes_again_is_read_on_a_full_disk(
+    tmp_path: Path, start_broker: StartBroker, batches: int
+) -> None:
+    """The journal has the entry that began its directory, as for a replica that has moved here."""
+    with mounted(tmp_path / "disk", megabytes=64) as disk:
+        broker = start_on(disk, start_broker, "commit", checkpoint_interval_ms=3_600_000)
+        with Wire(broker.bootstrap) as wire:
+            wire.create_topic("t", 2)
+        broker.stop()
+        shutil.rmtree(disk.path / "data" / "t-0")
+        broker.start()
+        with Wire(broker.bootstrap) as wire:
+            producer = Producer(wire)
+            assert {producer.send(0) for _ in range(batches)} == {ErrorCode.NONE}
+        broker.kill()
+        disk.fill()
+
+        broker.start()
+
+        with Wire(broker.bootstrap) as producer.wire:
+            assert "is offline" not in broker.log_text()
+            producer.check(producer.wire)
+            assert producer.send(0) is ErrorCode.KAFKA_STORAGE_ERROR
+            assert delete_topic(producer.wire, "t") is ErrorCode.NONE
 
 
 def delete_topic(wire: Wire, name: str) -> ErrorCode:
