@@ -18,6 +18,7 @@ import argparse
 import asyncio
 import dataclasses
 import itertools
+import os
 import random
 import shlex
 import shutil
@@ -119,4 +120,6 @@ def parse_arguments() -> argparse.Namespace:
 
 
 if __name__ == "__main__":
+    # Nodes start again and again. Compile each module only once, whatever the environment says.
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.exit(asyncio.run(main(parse_arguments())))
