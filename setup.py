@@ -11,7 +11,6 @@ if sys.platform == "win32":
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
-from setuptools.errors import BaseError, CCompilerError
 
 COMPILED = runpy.run_path("millstream/protocol/compiled.py")
 SUFFIX = f".{COMPILED['digest_of_sources']()}{EXTENSION_SUFFIXES[0]}"
@@ -39,8 +38,8 @@ class BuildParsers(build_ext):
             self.parallel = True
             self._translate_to_c()
             super().build_extensions()
-        except (BaseError, CCompilerError) as error:
-            self.warn(f"the parsers are not compiled, so their Python sources will run: {error}")
+        except Exception as error:  # noqa: BLE001 - not even a missing or broken Cython may stop the installation
+            self.warn(f"the parsers are not compiled, so their Python sources will run: {error!r}")
             self.extensions = []
 
     def _try_compiler(self) -> None:
@@ -52,14 +51,10 @@ class BuildParsers(build_ext):
 
     def _translate_to_c(self) -> None:
         from Cython.Build import cythonize
-        from Cython.Compiler.Errors import CompileError
 
-        try:
-            translated = cythonize(
-                self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
-            )
-        except CompileError as error:
-            raise BaseError(f"Cython cannot translate {error}") from error
+        translated = cythonize(
+            self.extensions, build_dir=self.build_temp, compiler_directives=DIRECTIVES, force=True, quiet=True
+        )
         for extension, result in zip(self.extensions, translated, strict=True):
             extension.sources = result.sources
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import os
 from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
-from importlib.util import source_hash, spec_from_file_location
+from importlib.util import module_from_spec, source_hash, spec_from_file_location
 
 PACKAGE = "millstream.protocol"
 MODULES = ("produce_bytes", "records.decoding", "records.plain_batch", "records.walk")
@@ -38,7 +38,7 @@ def digest_of_sources() -> str:
 
 
 def _find_build() -> dict[str, str]:
-    """The compiled file of each module, by its full name. Empty unless all of them are there."""
+    """The compiled file of each module, by its full name. Empty unless all of them can be loaded."""
     if os.environ.get(NO_EXTENSIONS):
         return {}
     try:
@@ -46,10 +46,22 @@ def _find_build() -> dict[str, str]:
     except OSError:  # an archive, or an installation without sources
         return {}
     files = {f"{PACKAGE}.{module}": stem_of(module) + suffix for module in MODULES}
-    return files if all(map(os.path.exists, files.values())) else {}
+    return files if all(_can_load(name, path) for name, path in files.items()) else {}
 
 
-_BUILD = _find_build()
+def _can_load(name: str, path: str) -> bool:
+    """False if the file is missing, or was built for another processor or C library. The module's code does not run."""
+    spec = spec_from_file_location(name, path)
+    assert spec is not None, "the path has the suffix of an extension"
+    try:
+        module_from_spec(spec)
+    except ImportError:
+        return False
+    return True
+
+
+# setup.py runs this file outside of its package, and must not load the build that it replaces.
+_BUILD = _find_build() if __package__ else {}
 IS_COMPILED = bool(_BUILD)
 
 

@@ -45,6 +45,22 @@ def test_wheel_has_compiled_parsers_when_a_compiler_is_present(tmp_path: Path) -
     assert version.endswith(b"(compiled: yes)\n")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("cython", ["", "def cythonize(*modules, **options): assert False"], ids=["missing", "broken"])
+def test_build_succeeds_without_compiled_parsers_when_cython_fails(tmp_path: Path, cython: str) -> None:
+    (tmp_path / "Cython").mkdir()
+    (tmp_path / "Cython" / "__init__.py").touch()
+    (tmp_path / "Cython" / "Build.py").write_text(cython)
+    command = [sys.executable, "setup.py", "build_ext", f"--build-lib={tmp_path}", f"--build-temp={tmp_path}"]
+
+    outcome = subprocess.run(
+        command, cwd=ROOT, env={**os.environ, "PYTHONPATH": str(tmp_path)}, capture_output=True, text=True
+    )
+
+    assert outcome.returncode == 0, outcome.stderr
+    assert "the parsers are not compiled" in outcome.stdout + outcome.stderr
+
+
 def test_wheel_installs_one_package_with_all_modules(wheel: Path) -> None:
     names = [Path(name) for name in zipfile.ZipFile(wheel).namelist()]
     installed = {name.as_posix() for name in names if ".dist-info" not in name.parts[0]}

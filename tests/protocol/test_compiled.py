@@ -127,13 +127,18 @@ def test_other_threads_run_while_a_long_batch_is_read(parser):
 
 @needs_build
 @pytest.mark.slow
-@pytest.mark.parametrize("change", ["nothing", "records/walk.py", "produce_bytes.pxd", "a missing build"])
+@pytest.mark.parametrize(
+    "change", ["nothing", "records/walk.py", "produce_bytes.pxd", "a missing build", "a build for another system"]
+)
 def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
     others = shutil.ignore_patterns("broker", "raft", "wal", "__pycache__")
     protocol = shutil.copytree(ROOT / "millstream", tmp_path / "millstream", ignore=others) / "protocol"
     if change == "a missing build":
         for build in protocol.glob("produce_bytes.*.so"):
             build.unlink()
+    elif change == "a build for another system":
+        for build in protocol.glob("records/walk.*.so"):
+            build.write_bytes(bytes(4096))
     elif change != "nothing":
         (protocol / change).write_text((protocol / change).read_text() + "# changed\n")
     code = "import millstream.protocol.records.walk as w, millstream.protocol as p; print(w.__file__, p.IS_COMPILED)"
