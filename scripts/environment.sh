@@ -39,8 +39,8 @@ is_current() {
 ensure_environment() {
     local extras="${1:-}"
     local stamp="$VENV/millstream-installed-${extras:-program}"
-    if [ -L "$VENV" ]; then
-        rm "$VENV"  # a link to an environment of free-threaded Python
+    if [ "$(readlink "$VENV")" = .venv-free-threaded ]; then
+        rm "$VENV"  # An earlier version of this script made that link. Other links are the user's.
     fi
     # An environment for the tests includes everything that the program needs.
     if is_current "$stamp" || is_current "$VENV/millstream-installed-test"; then

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
 ENVIRONMENT = Path(__file__).parents[2] / "scripts" / "environment.sh"
@@ -20,3 +21,22 @@ def test_script_ends_when_interrupted_during_a_command_that_succeeds() -> None:
         preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
     )
     assert (result.returncode, result.stdout) == (130, "")
+
+
+def test_environment_is_used_when_the_user_has_linked_it_from_another_disk(tmp_path: Path) -> None:
+    (tmp_path / "disk" / "bin").mkdir(parents=True)
+    (tmp_path / "disk" / "bin" / "python").symlink_to(sys.executable)
+    (tmp_path / ".venv").symlink_to("disk")
+    script = f"""
+        source '{ENVIRONMENT}'
+        VENV='{tmp_path}/.venv'
+        printf '%s' "$ROOT" > "$VENV/millstream-root"
+        cp "$ROOT/pyproject.toml" "$VENV/millstream-installed-program"
+        inputs_of_parsers > "$VENV/millstream-parsers"
+        PIP_NO_INDEX=1 ensure_environment
+    """
+
+    result = subprocess.run(["bash", "-c", script], capture_output=True, text=True)
+
+    assert (result.returncode, result.stderr) == (0, "")
+    assert (tmp_path / ".venv").is_symlink()
