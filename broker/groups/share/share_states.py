@@ -87,8 +87,12 @@ class GroupShareStates:
 
         async with lock:
             start_offsets, epoch = await self._ask(group_id, rule)
-            if start_offsets:
-                await self._initialize(group_id, start_offsets, epoch)
+            if not start_offsets:
+                return
+            results = await self._initialize(group_id, start_offsets, epoch)
+            # A topic is tried again as a whole. Otherwise, `added_later` could not tell which partitions are new.
+            failed = {topic_id for (topic_id, _), code in results.items() if code}
+            await self._finish_initializing(group_id, [each for each in results if each[0] not in failed])
 
     async def set_start_offsets(
         self, group_id: str, start_offsets: Mapping[Partition, int]
@@ -106,24 +110,25 @@ class GroupShareStates:
 
         async with self._lock(group_id):
             change: _Change = await self._runtime.ask_about(group_id, rule)
-            return await self._initialize(group_id, start_offsets, change.epoch) if start_offsets else {}
+            if not start_offsets:
+                return {}
+            results = await self._initialize(group_id, start_offsets, change.epoch)
+            await self._finish_initializing(group_id, [each for each, code in results.items() if not code])
+            return results
 
     async def _initialize(
         self, group_id: str, start_offsets: Mapping[Partition, int], epoch: int
     ) -> Mapping[Partition, ErrorCode]:
         results = await self._client.initialize(group_id, start_offsets, epoch)
-        initialized = [partition for partition, code in results.items() if not code]
-        if len(initialized) < len(results):
-            codes = ", ".join(sorted({ErrorCode(code).name for code in results.values() if code}))
-            logger.warning(
-                "share group %s: %d partitions have no share state yet (%s)",
-                group_id,
-                len(results) - len(initialized),
-                codes,
-            )
+        if errors := [ErrorCode(code).name for code in results.values() if code]:
+            codes = ", ".join(sorted(set(errors)))
+            logger.warning("share group %s: %d partitions have no share state yet (%s)", group_id, len(errors), codes)
+        return results
+
+    async def _finish_initializing(self, group_id: str, initialized: Collection[Partition]) -> None:
+        """The share states exist. The next heartbeat assigns the partitions."""
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
-            """The share states exist. The next heartbeat assigns the partitions."""
             states = group.states.finish_initializing(initialized)
             if states != group.states:
                 decision.records.append(group.states_record(states))
@@ -134,7 +139,6 @@ class GroupShareStates:
             decision.reply(reply, None)
 
         await self._ask(group_id, rule)
-        return results
 
     # --- deleting --------------------------------------------------------------------------------------------------
 

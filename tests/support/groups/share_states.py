@@ -21,21 +21,26 @@ class Summary:
 class MemoryShareStates:
     """Implements `ShareStates`. Keeps the state epoch and the start offset of each partition.
 
-    If `error` is set, it changes nothing and returns the error. While `paused` is set, requests wait."""
+    If `error` is set, it changes nothing and returns the error. While `paused` is set, requests wait. No states
+    are created for the partition indexes in `unavailable`, as if their coordinator were down."""
 
     def __init__(self) -> None:
         self.states: dict[tuple[str, Partition], tuple[int, int]] = {}
         self.error = ErrorCode.NONE
+        self.unavailable: set[int] = set()
         self.paused: asyncio.Event | None = None
 
     async def initialize(
         self, group_id: str, start_offsets: Mapping[Partition, int], state_epoch: int
     ) -> Mapping[Partition, ErrorCode]:
         await self._wait()
+        results = dict.fromkeys(start_offsets, self.error)
         for partition, start_offset in start_offsets.items():
-            if not self.error:
+            if partition[1] in self.unavailable:
+                results[partition] = ErrorCode.COORDINATOR_NOT_AVAILABLE
+            elif not self.error:
                 self.states[group_id, partition] = (state_epoch, start_offset)
-        return dict.fromkeys(start_offsets, self.error)
+        return results
 
     async def delete(self, group_id: str, partitions: Collection[Partition]) -> Mapping[Partition, ErrorCode]:
         await self._wait()

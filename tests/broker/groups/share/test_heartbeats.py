@@ -169,6 +169,23 @@ def test_member_joins_without_partitions_when_the_share_coordinator_fails(world:
     assert member.partitions() == [0, 1, 2, 3]
 
 
+@pytest.mark.parametrize("unavailable", range(6))
+def test_only_added_partitions_begin_at_offset_0_when_one_share_coordinator_fails(
+    world: GroupWorld, unavailable: int
+) -> None:
+    member = ShareMember(world, "A", "orders")
+
+    for partitions in (4, 6):
+        world.set_topic("orders", partitions)
+        world.share_states.unavailable = {unavailable}
+        member.heartbeat()
+        world.share_states.unavailable = set()
+        member.heartbeat()
+
+    assert member.partitions() == [0, 1, 2, 3, 4, 5]
+    assert [start for _, (_, start) in sorted(world.share_states.states.items())] == [-1, -1, -1, -1, 0, 0]
+
+
 def test_second_member_waits_for_the_share_states_of_the_first(world: GroupWorld) -> None:
     world.share_states.paused = asyncio.Event()
     first, second = ShareMember(world, "A", "orders"), ShareMember(world, "B", "orders")
