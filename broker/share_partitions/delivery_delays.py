@@ -29,7 +29,7 @@ from millstream.broker.share_partitions.due_times import (
     newest_due_times,
 )
 from millstream.broker.share_partitions.log_reader import READ_BYTES, LogReader, Scan, isolation_of, scan
-from millstream.broker.share_partitions.record_locks import RecordLocks
+from millstream.broker.share_partitions.record_locks import Reason, RecordLocks
 from millstream.broker.share_partitions.record_ranges import Span
 from millstream.broker.share_partitions.skipped_time import SkippedTime, skipped_ms
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -45,7 +45,7 @@ CLOCK_CHECK_MS = 10_000
 class DeliveryDelays:
     """Moves records between `locks` and its own index. `on_free` is called when records can be acquired.
 
-    `on_unreadable` gets what to store for records that become dead letters, because their due time cannot be read."""
+    `on_dead` gets what to store for records that become dead letters, and the reason."""
 
     def __init__(
         self,
@@ -59,7 +59,7 @@ class DeliveryDelays:
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
         on_free: Callable[[], None],
-        on_unreadable: Callable[[tuple[StateBatch, ...]], None],
+        on_dead: Callable[[tuple[StateBatch, ...], Reason], None],
         skipped: Sequence[SkippedTime] = (),
     ) -> None:
         self._name = name
@@ -71,7 +71,7 @@ class DeliveryDelays:
         self._loop = loop
         self._slices = slices
         self._on_free = on_free
-        self._on_unreadable = on_unreadable
+        self._on_dead = on_dead
         self._skipped = skipped
         self._records = locks.delayed = DelayedRecords(locks.take_untouched())
         self._checking: asyncio.Task[None] | None = None
@@ -113,11 +113,9 @@ class DeliveryDelays:
         """Due times have changed."""
         self._records.check_again()
 
-    def update(self, config: GroupConfig) -> tuple[StateBatch, ...]:
-        """Let members acquire what is due, and look for more. Raises the error of the last search.
-
-        Returns what to store for jobs that the log has deleted."""
-        given_up = self._drop_deleted(config)
+    def update(self, config: GroupConfig) -> None:
+        """Let members acquire what is due, and look for more. Raises the error of the last search."""
+        self._drop_deleted(config)
         if config.share_delivery_delay_ms != self._config.share_delivery_delay_ms:
             self._records.check_again()
             self._newest_due = {}
@@ -130,12 +128,12 @@ class DeliveryDelays:
         if self._checking is None and self._must_check():
             self._checking = self._loop.create_task(self._check(), name=f"delays-{self._name}")
             self._checking.add_done_callback(self._checked)
-        return given_up
 
-    def _drop_deleted(self, config: GroupConfig) -> tuple[StateBatch, ...]:
+    def _drop_deleted(self, config: GroupConfig) -> None:
+        """Give up the jobs that the log has deleted."""
         offset = self._partition.log_start_offset
         if offset <= self._locks.start_offset:
-            return ()
+            return
         self._locks.add_new(offset)
         delayed, unchecked = self._records.drop_delayed_before(offset), self._records.drop_unchecked_before(offset)
         if delayed:
@@ -150,11 +148,12 @@ class DeliveryDelays:
                 self._name,
                 _count(unchecked),
             )
-        # Without workers, nobody has read their due times. More than can be delayed are a backlog that was purged.
+        # Unchecked records may have been delayed jobs. But if they exceed the limit for those, they were a backlog.
         may_be_delayed = unchecked if _count(unchecked) <= config.share_delivery_delay_max_records else []
         given_up = self._locks.give_up(sorted([*delayed, *may_be_delayed]), config)
         self._locks.drop_before(offset, config)
-        return given_up
+        if given_up:
+            self._on_dead(given_up, Reason.DELETED)
 
     def still_expired(self, found: Scan, oldest_ms: int) -> list[Span] | None:
         """The expired batches without jobs that became due later. Their age counts from then on.
@@ -219,6 +218,8 @@ class DeliveryDelays:
 
     def _wake(self) -> None:
         self._timer = None
+        # Members may be busy or paused. A deleted job that became free would get no dead letter.
+        self._drop_deleted(self._config)
         if self._free_due():
             self._on_free()
 
@@ -305,7 +306,7 @@ class DeliveryDelays:
         return bool(due)
 
     def _refuse(self, unreadable: Sequence[Span], *, has_queue: bool) -> None:
-        """Without a dead letter queue, these jobs are delivered. Otherwise they would be lost."""
+        """These jobs become dead letters. Without a dead letter queue they are delivered, so that none is lost."""
         if not self._had_unreadable:
             self._had_unreadable = True
             logger.warning(
@@ -315,7 +316,7 @@ class DeliveryDelays:
                 "become dead letters" if has_queue else "are delivered like those without it",
             )
         if has_queue and (dead := self._locks.archive(unreadable, RecordState.ARCHIVING)):
-            self._on_unreadable(dead)
+            self._on_dead(dead, Reason.UNREADABLE_DELAY)
 
     def _warn_if_deleted_earlier(self, header: BatchHeader, due_ms: int) -> None:
         log = self._partition.log.config

@@ -334,14 +334,13 @@ class SharePartition:
                 loop=self._loop,
                 slices=self._slices,
                 on_free=self._notify,
-                on_unreadable=self._refuse_unreadable,
+                on_dead=self._store_dead,
                 skipped=self._skipped,
             )
-        if given_up := self._delays.update(config):
-            self.stored.begin(self._store_change(given_up, Reason.DELETED))
+        self._delays.update(config)
 
-    def _refuse_unreadable(self, dead: tuple[StateBatch, ...]) -> None:
-        self.stored.begin(self._store_change(dead, Reason.UNREADABLE_DELAY))
+    def _store_dead(self, dead: tuple[StateBatch, ...], reason: Reason) -> None:
+        self.stored.begin(self._store_change(dead, reason))
 
     @property
     def delayed_jobs_count(self) -> int:

@@ -261,6 +261,25 @@ def test_deleted_jobs_become_dead_letters(jobs: Jobs, caplog: pytest.LogCaptureF
     assert jobs.take() == [3]
 
 
+@pytest.mark.parametrize("is_paused", ["false", "true"])
+def test_deleted_job_becomes_a_dead_letter_when_nobody_fetches_before_it_is_due(jobs: Jobs, is_paused: str) -> None:
+    jobs.create_queue()
+    jobs.group_settings["errors.deadletterqueue.topic.name"] = QUEUE
+    jobs.write(("deliver-after", 60_000))
+    jobs.write(("deliver-after", 60_000))
+    assert jobs.take() == []
+    jobs.group_settings["share.delivery.pause"] = is_paused
+
+    jobs.source.log.advance_log_start(1)
+    jobs.loop.advance(60_000)
+
+    jobs.group_settings["share.delivery.pause"] = "false"
+    assert jobs.take() == [1]
+    assert [(headers_of(each)["offset"], headers_of(each)["message"]) for each in jobs.letters()] == [
+        ("0", "Record was deleted before it was due.")
+    ]
+
+
 def test_jobs_that_are_deleted_without_workers_become_dead_letters(
     jobs: Jobs, caplog: pytest.LogCaptureFixture
 ) -> None:
