@@ -29,7 +29,7 @@ from millstream.protocol.produce_responses import AppendedNumbers, produce_respo
 # Allows the connection to start its next produce request. One object is enough: there is nothing to abandon.
 PIPELINED = Deferred()
 
-# A smaller request never takes long, even if its batches decompress to a thousand times their size.
+# The time of a smaller request is not checked. It has at most 120 batches, and none unpacks to more than 1 MiB.
 _LONG_REQUEST_BYTES_MIN = 8192
 
 # Stands for the response where only its type matters.
