@@ -20,6 +20,7 @@ from millstream.broker.log.checkpoints import (
 )
 from millstream.broker.log.checkpoints import FORMAT_VERSION as CHECKPOINT_VERSION
 from millstream.broker.log.compaction import Cleanable
+from millstream.broker.log.compaction_swap import swapping_all
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted, encode_aborted
@@ -109,6 +110,7 @@ __all__ = [
     "read_checkpoint",
     "remove_paths",
     "replay_batches",
+    "swapping_all",
     "validate",
     "verified_batches",
     "whole_batches",

@@ -11,11 +11,15 @@ While `<base>.log.cleaned` exists, all files of that base offset are discarded. 
 them are used, whether they are named `.cleaned` or `.swap`: a crash may have kept any subset of the renames of step 1.
 If neither exists, remaining `.swap` files belong to a `.log` file that is already in place, and `.cleaned` files are
 leftovers.
+
+Several swaps that are only right together begin with the empty file `replace-all`. While it exists, no `.cleaned` file
+is discarded: after a crash, all of them are swapped.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from millstream.broker.log.disk import Disk, parent_of
 from millstream.broker.log.indexes import AbortedTransaction, encode_aborted
@@ -34,6 +38,7 @@ from millstream.broker.log.segment import (
 CLEANED_SUFFIX = ".cleaned"
 SWAP_SUFFIX = ".swap"
 DAMAGED_SUFFIX = ".damaged"
+REPLACE_ALL_FILE = "replace-all"
 
 
 def complete_cleaned(
@@ -63,8 +68,30 @@ def remove_cleaned(disk: Disk, segment: Segment) -> None:
         disk.remove(segment.stem + suffix + CLEANED_SUFFIX)
 
 
+@contextmanager
+def swapping_all(disk: Disk, directory: str) -> Iterator[None]:
+    """The block swaps all `.cleaned` files, which must be durable. If it fails, the next start does the rest."""
+    disk.write_new(f"{directory}/{REPLACE_ALL_FILE}", [])
+    disk.sync_directory(directory)
+    yield
+    _end_swapping_all(disk, directory)
+
+
+def _end_swapping_all(disk: Disk, directory: str) -> None:
+    disk.remove(f"{directory}/{REPLACE_ALL_FILE}")
+    # Durable before the next compaction, whose `.cleaned` files may be incomplete at a crash.
+    disk.sync_directory(directory)
+
+
 def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[str]:
     """Complete or undo interrupted swaps. Returns the names of the files that are then in the directory."""
+    if REPLACE_ALL_FILE in names:
+        disk.sync_directory(directory)  # a process may have been killed before that file was durable
+        for name in names:
+            if name.endswith(LOG_SUFFIX + CLEANED_SUFFIX):
+                begin_swap(disk, directory, int(name[:20]))
+        _end_swapping_all(disk, directory)
+        names = disk.list(directory)
     pending = [name for name in names if name.endswith((CLEANED_SUFFIX, SWAP_SUFFIX))]
     if not pending:
         return names

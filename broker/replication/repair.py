@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import AsyncGenerator, Iterator, Mapping
-from contextlib import AbstractContextManager, aclosing, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, aclosing, closing, contextmanager, nullcontext, suppress
 from typing import Protocol
 
 from millstream.broker.event_loop.background import in_worker
@@ -30,6 +30,7 @@ from millstream.broker.log import (
     encode_aborted,
     looks_compacted,
     offsets_text,
+    swapping_all,
 )
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
@@ -226,7 +227,7 @@ class Repair:
                 await self._copy_segment(node_id, new, versions)
             self._require_unchanged(segments)
             self._upkeep.compact_again(log)
-            # The damaged ones last: after a crash between two of them, the repair begins again.
+            # The damaged ones last: if a swap fails, no other replica takes the mix for an intact log.
             self._swap(sorted(news, key=lambda new: bool(new.old.damage)), "repaired")
         logger.warning("%s: copied all closed segments from node %d, which is compacted differently", log, node_id)
 
@@ -298,15 +299,16 @@ class Repair:
     def _swap(self, news: list[NewSegment], outcome: str) -> None:
         log = self._log
         self._require_unchanged([new.old for new in news])
-        for new in news:
-            try:
-                kept_path = new.swap()
-            except StorageError as error:
-                log.fail(
-                    f"the repaired segments of {log} could not be put in place, so it accepts no records until this "
-                    f"node is restarted: {error}"
-                )
-                raise
+        try:
+            with swapping_all(log.disk, log.directory) if len(news) > 1 else nullcontext():
+                kept_paths = [new.swap() for new in news]
+        except StorageError as error:
+            log.fail(
+                f"the repaired segments of {log} could not be put in place, so it accepts no records until this "
+                f"node is restarted: {error}"
+            )
+            raise
+        for new, kept_path in zip(news, kept_paths, strict=True):
             if kept_path:
                 offsets = offsets_text(new.old.damage)
                 logger.warning(

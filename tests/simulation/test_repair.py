@@ -418,6 +418,49 @@ def test_damaged_tombstone_that_the_others_have_dropped_does_not_bring_its_recor
     cluster.world.close()
 
 
+@pytest.mark.parametrize("stop", ["kill", "power_loss"])
+@pytest.mark.parametrize("renames", mostly_exhaustive([6, 0, 1, 2, 3, 4, 8, 9, 11]))
+def test_crash_while_all_segments_are_replaced_does_not_bring_a_deleted_key_back(renames, stop):
+    """One replica has dropped the tombstone. After the crash, the other one could fill the damage with its record."""
+    cluster, leader, follower, other = start(COMPACTED | CHECKPOINTS | {"log.cleaner.enable": "false"}, batches=0)
+    for pairs in ([(b"key", b"deleted"), (b"kept", b"value")], [(b"key", None)]):
+        write(cluster, leader, *pairs)
+        settle(cluster)
+        log_of(follower).roll()
+    compact_away_tombstones(cluster, leader, [leader])
+    log_of(follower).roll()
+    other.kill()
+    cluster.world.run_for(20)
+    flip(follower, 0)
+    disk, directory, renamed = follower.machine.disk, log_of(follower).directory, []
+
+    def crash_at_rename(operation, path):
+        if operation == "rename" and path.startswith(directory) and path.endswith((".cleaned", ".swap")):
+            if len(renamed) == renames:
+                disk.crash_at = disk.operations + 1
+            renamed.append(path)
+
+    disk.before_operation = crash_at_rename
+    disk.on_crash = getattr(follower, stop)
+    follower.process.spawn(_suspect(follower, 0))
+    cluster.world.poll_until(lambda: not follower.is_running, within_s=30, what="the crash")
+    other.start()
+    cluster.world.run_for(10)
+
+    follower.start()
+
+    settle(cluster)
+    assert not any(response.problem for response in check(cluster, follower))
+    assert content(follower).get(b"key") is None
+    assert content(follower)[b"kept"] == b"value"
+    assert not [name for name in follower.machine.disk.list(directory) if name.endswith(("cleaned", "swap", "-all"))]
+    cluster.world.close()
+
+
+async def _suspect(broker, offset):
+    log_of(broker).suspect(offset)
+
+
 def test_repair_from_a_replica_that_is_not_compacted_brings_no_deleted_or_aborted_record_back():
     cluster, leader, follower, _ = start(COMPACTED | {"log.cleaner.enable": "false"}, replicas=2, batches=0)
     [coordinator] = [broker for broker in cluster.running if broker.leads(TRANSACTION_STATE, 0)]
