@@ -284,9 +284,12 @@ class Repair:
             offset = max(next_offset, offset + 1)
 
     def _diverges(self, response: ReadReplicaResponse) -> bool:
-        """Whether the source still has records that a later leader has replaced. Its high watermark then means
-        nothing, and its compaction may have removed earlier records because of them."""
-        return self._log.leader_epochs.epoch_of(response.log_end_offset - 1) > response.last_epoch
+        """Whether the source may have other records than this replica. Its high watermark then means nothing, and its
+        compaction may have removed earlier records because of them.
+
+        Either of the two may have records that a later leader lacks. Only a follower that has copied records of the
+        source's last epoch knows that its own are not among them."""
+        return self._log.leader_epochs.epoch_of(response.log_end_offset - 1) != response.last_epoch
 
     def _require_unchanged(self, segments: list[Segment]) -> None:
         log = self._log

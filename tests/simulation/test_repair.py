@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import errno
 
 import pytest
@@ -525,4 +526,38 @@ def test_replica_that_diverges_since_an_unclean_election_is_no_source_of_a_repai
 
     assert stored(leader) == damaged
     assert f"node {former.node_id} has other batches" in problem
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("offset", [0, 2])
+def test_follower_keeps_committed_records_that_its_leader_lacks_when_it_is_damaged(offset, caplog):
+    """The disk of the leader was set back to a snapshot, and the leader has committed other records since."""
+    settings = COMPACTED | CHECKPOINTS | {"min.insync.replicas": "1", "log.cleaner.enable": "false"}
+    cluster, leader, follower, _ = start(settings, replicas=2, batches=0)
+    write(cluster, leader, (b"key", b"common"), (b"kept", b"common"))
+    cluster.world.run_for(10)
+    snapshot = copy.deepcopy(leader.machine.disk.names)
+    for key in (b"first", b"second"):
+        write(cluster, leader, (key, b"committed"))
+    cluster.world.run_for(10)
+    log_of(follower).roll()
+    cluster.world.run_for(10)
+    follower.kill()
+    cluster.world.run_for(40)
+    leader.kill()
+    leader.machine.disk.names = snapshot
+    leader.start()
+    cluster.world.poll_until(lambda: leader.leads(TOPIC, 0), within_s=120, what="the election")
+    for _ in range(3):
+        write(cluster, leader, (b"key", b"other"))
+    compact(cluster, [leader])
+    follower.start()
+    cluster.world.poll_until(lambda: "keeps its committed" in caplog.text, within_s=120, what="the refusal")
+    flip(follower, offset)
+    damaged = stored(follower)
+
+    problem = check(cluster, follower)[0].problem
+
+    assert stored(follower) == damaged
+    assert f"node {leader.node_id} has other batches" in problem
     cluster.world.close()
