@@ -290,6 +290,24 @@ def is_unreadable(error: StorageError) -> bool:
     return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO
 
 
+def is_one_header_byte_damaged(batch: memoryview, crc: int) -> bool:
+    """Whether a batch would have the checksum `crc` if one byte of its header were different.
+
+    A checksum is linear: the changes that single bits cause add up."""
+    header, records = bytearray(batch[CHECKED_FROM:RECORD_BATCH_HEADER_SIZE]), batch[RECORD_BATCH_HEADER_SIZE:]
+    found = crc32c(batch[CHECKED_FROM:])
+    for position in range(len(header)):
+        checksums = {found}
+        for bit in range(8):
+            header[position] ^= 1 << bit
+            change = crc32c(records, crc32c(header)) ^ found
+            header[position] ^= 1 << bit
+            checksums |= {each ^ change for each in checksums}
+        if crc in checksums:
+            return True
+    return False
+
+
 def is_truncated(segment: Segment, end_offset: int) -> bool:
     """Whether a closed segment whose headers do not lead to its end has lost bytes. Otherwise, a header is damaged."""
     path, size_bytes = segment.log_path, segment.size_bytes

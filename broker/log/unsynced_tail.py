@@ -2,7 +2,8 @@
 
 Every batch there is verified (checksum and increasing offsets). The log ends before the first invalid batch. The rest
 is truncated, and the journal restores the acknowledged part of it. But the journal does not have the records of large
-appends. If only the checksum of such a batch is wrong, it stays in the log as a damage, for a repair.
+appends. If only the checksum of such a batch is wrong, it stays in the log as a damage, for a repair. Its header
+must be intact, because the producer state is restored from it, and a repair does not change that state.
 
 With `flush=os` and `flush=interval`, the journal may lack acknowledged records. Valid batches after an invalid one or a
 gap are then set aside after a power failure. After the crash of a process, nothing explains the gap, so the partition
@@ -31,6 +32,7 @@ from millstream.broker.log.segment import (
     segment_stem,
     verified_batches,
 )
+from millstream.broker.log.segment_check import is_one_header_byte_damaged
 from millstream.protocol.records import BatchHeader
 from millstream.wal import CorruptionError, StorageError
 
@@ -207,9 +209,25 @@ class UnsyncedTail:
                 return
             if header.is_control or not self.end_offset == header.base_offset < header.next_offset <= synced_end_offset:
                 return
+            batch = memoryview(self._disk.pread(segment.log_path, header.size_bytes, position))
+            if not self._fits_its_producer(header) or is_one_header_byte_damaged(batch, header.crc):
+                return
             self.damaged.add(segment.base_offset)
-            yield position, memoryview(self._disk.pread(segment.log_path, header.size_bytes, position)), header
+            yield position, batch, header
             position += header.size_bytes
+
+    def _fits_its_producer(self, header: BatchHeader) -> bool:
+        """Whether a batch has no producer, is the first one of its producer, or follows the last one."""
+        if not 0 < header.record_count <= header.last_offset_delta + 1:
+            return False
+        if header.producer_id < 0:
+            return header.producer_id == -1 and not header.is_transactional
+        if header.base_sequence == 0:
+            return True
+        assert self._producers.states is not None
+        entry = self._producers.states.find(header.producer_id)
+        expected = None if entry is None else (entry.producer_epoch, entry.next_sequence)
+        return expected == (header.producer_epoch, header.base_sequence)
 
     def _truncate_active(self, invalid_bytes: int) -> None:
         path = self.segments.active.log_path

@@ -43,9 +43,9 @@ class Node:
     def log(self) -> PartitionLog:
         return self.logs.get_or_create("orders", TOPIC_ID, 0, config=LogConfig())
 
-    def append(self, value: bytes, *, is_large: bool) -> None:
+    def append(self, value: bytes, *, is_large: bool, **fields: int) -> None:
         log = self.log
-        log.appender.append_as_leader(batch(value), leader_epoch=1, now_ms=NOW_MS)
+        log.appender.append_as_leader(batch(value, **fields), leader_epoch=1, now_ms=NOW_MS)
         entry = log.write_out_entry()
         if is_large:
             synced = log.synced_entry()
@@ -156,6 +156,42 @@ def test_large_append_with_a_wrong_checksum_stays_in_the_log_as_a_damage() -> No
         assert [(each.start_offset, each.end_offset) for each in node.log.active.damage] == [(1, 2)]
         assert node.log.log_end_offset == 3
         assert bytes(node.disk.content(SEGMENT)) == before
+
+
+def producer_with_damaged_batch(sequence: int, position: int, mask: bytes) -> Node:
+    """Returns the node after a kill. The log has two large batches of one producer."""
+    node = Node()
+    for each in range(2):
+        node.append(b"large" * 100, is_large=True, producer_id=7, producer_epoch=0, base_sequence=each)
+    size_bytes = node.log.size_bytes // 2
+    node.append(b"later", is_large=False)
+    node.disk = node.disk.kill()
+    content = node.disk.content(SEGMENT)
+    for at, bits in enumerate(mask, start=sequence * size_bytes + position):
+        content[at] ^= bits
+    node.start()
+    return node
+
+
+@pytest.mark.parametrize("sequence", [0, 1])
+@pytest.mark.parametrize(
+    ("position", "mask"),
+    [(22, b"\x10"), (36, b"\x01"), (43, b"\x80"), (50, b"\xff"), (52, b"\x01"), (56, b"\x01"), (50, b"\x01" * 20)],
+    ids=["transactional", "timestamp", "no producer", "producer id", "epoch", "sequence", "many bytes"],
+)
+def test_damaged_header_of_a_large_append_does_not_become_producer_state(
+    sequence: int, position: int, mask: bytes
+) -> None:
+    node = producer_with_damaged_batch(sequence, position, mask)
+    assert "although it was synced up to offset 2" in node.logs.offline["orders", 0]
+
+
+@pytest.mark.parametrize("sequence", [0, 1])
+@pytest.mark.parametrize("position", [18, 300], ids=["checksum", "value"])
+def test_producer_is_known_from_a_damaged_large_append_with_an_intact_header(sequence: int, position: int) -> None:
+    node = producer_with_damaged_batch(sequence, position, b"\x01")
+    assert node.log.active.damage
+    assert [(each.producer_id, each.last_sequence) for each in node.log.producers()] == [(7, 1)]
 
 
 def test_journal_has_the_records_until_a_checkpoint_knows_where_a_log_began_again() -> None:
