@@ -114,8 +114,13 @@ class ExpectedSegment:
 class SegmentCheck:
     """One pass over a segment, in steps that may run on any thread. `damage` is complete when `is_done`."""
 
-    def __init__(self, expected: ExpectedSegment, position: int = 0, offset: int = 0) -> None:
-        """`position` is that of the first batch to check, and `offset` its base offset."""
+    def __init__(
+        self, expected: ExpectedSegment, position: int = 0, offset: int = 0, *, trusts_gaps: bool = False
+    ) -> None:
+        """`position` is that of the first batch to check, and `offset` its base offset.
+
+        Nothing confirms the offsets of a batch between a gap and a damage. It counts as intact if `trusts_gaps`."""
+        self._trusts_gaps = trusts_gaps
         self.damage: list[Damage] = []
         self.position = position
         self.is_done = False
@@ -189,7 +194,8 @@ class SegmentCheck:
     def _skip_damage(self, disk: Disk) -> None:
         """Continue at the next intact batch, or after the bytes that were searched for one."""
         if self._damaged_from is None:
-            # Nothing confirms the offsets of a batch between a gap and a damage.
+            if self._trusts_gaps:
+                self._after_gap = None
             self._doubt_last_batch()
             header, size_bytes = self._header(disk, self.position), self._expected.size_bytes
             end = 0 if header is None else self.position + header.size_bytes

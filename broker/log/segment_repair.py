@@ -80,6 +80,17 @@ class NewSegment:
         if size_bytes:
             self.size_bytes += self.disk.append(self._path, buffers)
 
+    def certain_damage(self) -> Sequence[Damage]:
+        """The damage of the old file, without the intact batches whose offsets nothing confirms or contradicts."""
+        known = self.old.damage
+        found = SegmentCheck(self.expected, trusts_gaps=True).run(self.disk)
+        # Otherwise, such a batch overlaps later ones.
+        is_inside = all(
+            any(outer.position <= each.position and each.end_position <= outer.end_position for outer in known)
+            for each in found
+        )
+        return found if found and is_inside else known
+
     def rewind(self, size_bytes: int) -> None:
         self.disk.truncate(self._path, size_bytes)
         self.size_bytes = size_bytes

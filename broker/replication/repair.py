@@ -142,7 +142,8 @@ class Repair:
         self._require_unchanged([segment])
         if self._log.recovery_point < self._log.segment_end_offset(self._log.segments.index_of(segment.base_offset)):
             raise NotRepaired("the segment is not synced yet")
-        new, damage, position = NewSegment(self._log, segment, disk), segment.damage, 0
+        new, position = NewSegment(self._log, segment, disk), 0
+        damage = await in_worker(new.certain_damage) if gives_up else segment.damage
         if not gives_up and not self._sources and damage[-1].end_offset > self._log.log_start_offset:
             return False
         with self._discarding([new]):

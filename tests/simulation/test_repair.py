@@ -268,6 +268,37 @@ def test_only_the_batch_that_no_replica_has_is_given_up():
     cluster.world.close()
 
 
+def test_intact_batch_between_two_damaged_ones_is_not_given_up():
+    cluster, leader, *_ = start(replicas=1)
+    kept = [record for record in leader.records(TOPIC, 0) if record.offset // 10 not in (0, 2)]
+    flip(leader, 20)
+    flip(leader, 0)
+
+    assert not check(cluster, leader, gives_up=True)[0].problem
+
+    assert leader.records(TOPIC, 0) == kept
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("field", ["value", "magic", "base offset, far ahead"])
+def test_intact_batch_after_a_gap_of_the_compaction_is_not_given_up(field, replicas):
+    cluster, *brokers = start(COMPACTED | {"log.cleaner.enable": "false"}, replicas=replicas, batches=0)
+    for key in (b"first", b"twice", b"twice", b"damaged", b"last"):
+        write(cluster, brokers[0], (key, b"value"))
+    settle(cluster)
+    compact(cluster)
+    for broker in brokers[:replicas]:
+        flip(broker, 3, field)
+    for broker in brokers[:replicas]:
+        assert check(cluster, broker)[0].problem
+
+    for broker in brokers[:replicas]:
+        assert not any(response.problem for response in check(cluster, broker, gives_up=True))
+        assert [record.offset for record in broker.records(TOPIC, 0)] == [0, 2, 4]
+    cluster.world.close()
+
+
 def test_nothing_is_given_up_while_a_running_replica_cannot_be_asked():
     cluster, leader, follower, _ = start(replicas=2)
     flip(leader, 10)
