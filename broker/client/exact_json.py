@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from typing import Any
+
+_NO_VALUE = object()
 
 
 class ExactNumber(float):
@@ -35,15 +38,27 @@ def write_exactly(value: Any, separators: tuple[str, str] = (", ", ": ")) -> str
 
 
 def _text(value: Any, separators: tuple[str, str]) -> str:
+    """Without recursion, so that all JSON that could be read can be written."""
+    encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=separators).encode
     if not _has_exact_number(value):
-        return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=separators)
+        with suppress(RecursionError):
+            return encode(value)
     comma, colon = separators
-    if isinstance(value, dict):
-        pairs = [_text(key, separators) + colon + _text(each, separators) for key, each in value.items()]
-        return "{" + comma.join(pairs) + "}"
-    if isinstance(value, list):
-        return "[" + comma.join([_text(each, separators) for each in value]) + "]"
-    return str(value)
+    parts: list[str] = []
+    # Each value with the text before it. A closing bracket is a text without a value.
+    pending: list[tuple[str, Any]] = [("", value)]
+    while pending:
+        before, each = pending.pop()
+        parts.append(before)
+        if isinstance(each, dict) and each:
+            fields = [((comma if at else "{") + encode(key) + colon, each[key]) for at, key in enumerate(each)]
+            pending += [("}", _NO_VALUE), *reversed(fields)]
+        elif isinstance(each, list) and each:
+            items = [(comma if at else "[", item) for at, item in enumerate(each)]
+            pending += [("]", _NO_VALUE), *reversed(items)]
+        elif each is not _NO_VALUE:
+            parts.append(str(each) if isinstance(each, ExactNumber) else encode(each))
+    return "".join(parts)
 
 
 def _has_exact_number(value: Any) -> bool:

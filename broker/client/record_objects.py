@@ -36,7 +36,8 @@ def record_line(topic: str, partition: int, record: Record, decode: Decode) -> s
 def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
     """A record as a JSON object. Bytes that are not UTF-8 are encoded in base64, in `key_base64` or `value_base64`.
 
-    Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema."""
+    Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema.
+    `key_is_encoded_null` or `value_is_encoded_null` tells a null of the schema from missing data."""
     fields: dict[str, Any] = {"offset": record.offset, "timestamp": record.timestamp}
     fields |= _decoded_fields("key", decode(record, "key")) or _plain_field("key", record.key)
     fields |= _decoded_fields("value", decode(record, "value")) or _plain_field("value", record.value)
@@ -48,9 +49,11 @@ def _decoded_fields(name: str, decoded: Decoded | None) -> dict[str, Any] | None
     if decoded is None:
         return None
     try:
-        return {name: read_exactly(decoded.text), f"{name}_schema": decoded.schema}
+        value = read_exactly(decoded.text)
     except (ValueError, RecursionError):
         return None  # too many digits or levels for Python
+    fields = {name: value, f"{name}_schema": decoded.schema}
+    return {**fields, f"{name}_is_encoded_null": True} if value is None else fields
 
 
 def _plain_field(name: str, data: bytes | None) -> dict[str, str | None]:

@@ -69,6 +69,24 @@ def encode_avro(schema: AvroType, value: Any) -> bytes:
     return bytes(out)
 
 
+def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
+    """Whether a value of the `former` schema keeps its named types and its digits. It must fit both schemas."""
+    former, content = _write_union(bytearray(), former, value, "") if former.branches else (former, value)
+    schema, value = _write_union(bytearray(), schema, value, "") if schema.branches else (schema, value)
+    # As for Avro's readers, the namespace does not count.
+    has_name = schema.name.rpartition(".")[2] == former.name.rpartition(".")[2] or former.name in schema.aliases
+    if value is not content or not has_name:
+        return False
+    if schema.items is not None and former.items is not None:
+        items = value.values() if isinstance(value, dict) else value
+        return all(keeps_type(schema.items, former.items, each) for each in items)
+    if _is_number(value):
+        return _change(schema.kind, value) <= max(_change(former.kind, value), 1)
+    types = {field.name: field.type for field in schema.fields}
+    given = [field for field in former.fields if field.name in value and field.name in types]
+    return all(keeps_type(types[field.name], field.type, value[field.name]) for field in given)
+
+
 def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
     match schema.kind:
         case "null" if value is None:
@@ -132,10 +150,12 @@ def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place
         _write(out, field.type, value.get(field.name, field.default), _inside(place, field.name))
 
 
-def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
+def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> tuple[AvroType, Any]:
+    """Returns the branch, and the value without the name of the branch."""
     if (typed := _typed_branch(schema, value)) is not None:
         out += encode_varint(typed)
-        return _write(out, schema.branches[typed], value["value"], place)
+        _write(out, schema.branches[typed], value["value"], place)
+        return schema.branches[typed], value["value"]
     failures = []
     indexes = _branches_to_try(schema, value)
     for index in indexes:
@@ -149,12 +169,13 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> No
             continue
         out += encode_varint(index)
         out += part
-        return None
+        return schema.branches[index], value
     if isinstance(value, dict) and len(value) == 1:
         [(name, content)] = value.items()
         if (named := _branch_named(schema, name)) is not None:
             out += encode_varint(named)
-            return _write(out, schema.branches[named], content, place)
+            _write(out, schema.branches[named], content, place)
+            return schema.branches[named], content
     raise failures[0] if len(indexes) == 1 else _unfit(schema, value, place)
 
 

@@ -46,10 +46,13 @@ Place = tuple[int, ...]
 
 
 class _Message(NamedTuple):
-    """`names` are all that JSON can use for its fields. `printed` are the fields that its JSON always has."""
+    """`names` are all that JSON can use for its fields. `printed` are the fields that its JSON always has.
+
+    The entry of a map counts for `place`, as in a descriptor. It does not for `place_in_text`, as in a .proto file."""
 
     name: str
     place: Place
+    place_in_text: Place
     names: frozenset[str]
     printed: frozenset[str]
 
@@ -65,17 +68,18 @@ class ProtobufValues:
         except TypeError as error:
             raise ValueError(str(error)) from None
         types = pool.FindFileByName(main.name).message_types_by_name
-        self._messages = list(_messages([types[each.name] for each in main.message_type], ()))
+        self._messages = list(_messages([types[each.name] for each in main.message_type], (), ()))
         if not self._messages:
             raise ValueError("it has no message")
         self._by_place = {each.place: each for each in self._messages}
+        self._by_place_in_text = {each.place_in_text: each for each in self._messages}
 
     def read(self, payload: bytes) -> tuple[Any, bool]:
         """The value for JSON, and whether it has all fields of the data. Raises ValueError."""
-        message, position = self._message_at(payload)
+        message, data = self._message_at(payload)
         for form in _FORMS:
             try:
-                parsed = self._class(message, form).FromString(payload[position:])
+                parsed = self._class(message, form).FromString(data)
             except DecodeError:
                 raise ValueError("are cut off, or were not written with it") from None
             try:
@@ -90,9 +94,7 @@ class ProtobufValues:
                 continue
             if isinstance(value, dict) and self._implied(value) is not message:
                 value = {TYPE: message.name, **value}
-            size = len(parsed.SerializePartialToString())
-            parsed.DiscardUnknownFields()
-            return value, size == len(parsed.SerializePartialToString())
+            return value, _is_complete(parsed)
         raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
 
     def write(self, value: Any) -> tuple[bytes, bytes]:
@@ -100,24 +102,38 @@ class ProtobufValues:
         if not isinstance(value, dict):
             raise ValueError("a message is an object")
         fields = _exact(value)
-        # A field can have this name in JSON, too.
-        is_named = TYPE in fields and TYPE not in self._messages[0].names
-        message = self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
+        message = self._take_message(fields)
         advice = ""
         if message is None:
             message = self._messages[0]
             advice = f'. For another message of the schema, add "{TYPE}"' if len(self._messages) > 1 else ""
-        failures = []
+        failures: list[str] = []
         for form in _FORMS:
             try:
                 parsed = json_format.ParseDict(fields, self._class(message, form)(), descriptor_pool=self._pool(form))
                 return _place_bytes(message.place), bytes(parsed.SerializeToString(deterministic=True))
             except (*_JSON_ERRORS, EncodeError) as error:
-                failures.append(error)
+                failures.append(str(error))
+            # The package does not check these cases, and fails while it uses them.
+            except (AttributeError, KeyError):
+                failures.append(f'an Any needs a text in "{TYPE}", and "value" for a type of google.protobuf')
+            except SystemError:
+                failures.append("a name is not UTF-8 text")
         raise ValueError(f"{failures[0]}{advice}")
 
-    def _message_at(self, payload: bytes) -> tuple[_Message, int]:
-        """Also returns where its bytes begin."""
+    def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
+        """Whether the value is the same message in both schemas. It must fit both."""
+        own, other = [each._take_message(dict(value)) or each._messages[0] for each in (self, former)]
+        return own.name == other.name
+
+    def _take_message(self, fields: dict[str, Any]) -> _Message | None:
+        """The message of a value. Removes its name from the fields."""
+        # A field can have this name in JSON, too.
+        is_named = TYPE in fields and TYPE not in self._messages[0].names
+        return self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
+
+    def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
+        """Also returns its bytes. Serializers count nested messages in two ways, so the data decides between them."""
         place = []
         try:
             count, position = read_varint(payload, 0)
@@ -126,14 +142,19 @@ class ProtobufValues:
                 place.append(index)
         except (IndexError, KafkaError):
             raise ValueError("are cut off, or were not written with it") from None
-        message = self._by_place.get(tuple(place) or (0,))
-        if message is None and len(place) > 1:
-            # The entry of a map has an index in a descriptor, but none in the text, from which Java counts.
-            inner = [each for each in self._messages if list(each.place[:-1]) == place[:-1]]
-            message = inner[place[-1]] if 0 <= place[-1] < len(inner) else None
-        if message is None or count < 0:
+        wanted, data = tuple(place) or (0,), payload[position:]
+        found = [places[wanted] for places in (self._by_place, self._by_place_in_text) if wanted in places]
+        if not found or count < 0:
             raise ValueError("belong to a message that it does not have")
-        return message, position
+        if found[0] is found[-1]:
+            return found[0], data
+        return next((each for each in found if self._describes(each, data)), found[0]), data
+
+    def _describes(self, message: _Message, data: bytes) -> bool:
+        try:
+            return _is_complete(self._class(message, _FORMS[0]).FromString(data))
+        except DecodeError:
+            return False
 
     def _implied(self, value: Mapping[str, Any]) -> _Message | None:
         """The message of a value that does not name one."""
@@ -226,13 +247,21 @@ def _renamed(name: str, form: frozenset[str]) -> str:
     return f"{name}Fields" if name.removeprefix(".") in form else name
 
 
-def _messages(descriptors: Iterable[Any], around: Place) -> Iterator[_Message]:
-    for index, each in enumerate(descriptors):
-        if not each.GetOptions().map_entry:
-            names = frozenset(name for field in each.fields for name in (field.name, field.json_name))
-            printed = frozenset(field.name for field in each.fields if not field.has_presence)
-            yield _Message(each.full_name, (*around, index), names, printed)
-            yield from _messages(each.nested_types, (*around, index))
+def _messages(descriptors: Iterable[Any], around: Place, around_in_text: Place) -> Iterator[_Message]:
+    declared = [(index, each) for index, each in enumerate(descriptors) if not each.GetOptions().map_entry]
+    for index_in_text, (index, each) in enumerate(declared):
+        names = frozenset(name for field in each.fields for name in (field.name, field.json_name))
+        printed = frozenset(field.name for field in each.fields if not field.has_presence)
+        places = (*around, index), (*around_in_text, index_in_text)
+        yield _Message(each.full_name, *places, names, printed)
+        yield from _messages(each.nested_types, *places)
+
+
+def _is_complete(parsed: Any) -> bool:
+    """Whether its message has all fields of the data. Removes the others."""
+    size = len(parsed.SerializePartialToString())
+    parsed.DiscardUnknownFields()
+    return size == len(parsed.SerializePartialToString())
 
 
 def _place_bytes(place: Place) -> bytes:

@@ -158,18 +158,22 @@ def _side(
     fields: dict[str, Any], side: Side, encoder: Encoder | None, headers: list[Header]
 ) -> tuple[bytes | None, list[Header]]:
     """The key or value, and the headers. If one of them names the schema, it then names the one that was used."""
-    if encoder is None or f"{side}_base64" in fields:
-        return _bytes(fields, side), headers
     value, read_with = fields.get(side), fields.get(f"{side}_schema")
+    # The id alone does not tell: `jq '.value = null'` leaves it in a line that is meant as a tombstone.
+    is_missing = value is None and fields.get(f"{side}_is_encoded_null") is not True
+    if is_missing or f"{side}_base64" in fields:
+        return _bytes(fields, side), headers
+    if encoder is None:
+        if value is None:
+            raise InvalidRecord(f'its {side} is the null of a schema: choose one, or remove "{side}_is_encoded_null"')
+        return _bytes(fields, side), headers
     if type(read_with) is not int:
         read_with = None
-        if value is None or ("offset" in fields and _is_undecoded(value, headers, side)):
+        if "offset" in fields and _is_undecoded(value, headers, side):
             return _bytes(fields, side), headers
     try:
         encoded = encoder.encode(value, read_with)
     except ValueError as error:
-        if value is None:
-            return None, headers
         raise InvalidRecord(str(error)) from None
     if schema_header(headers, side) is None:
         return encoded.with_prefix(), headers

@@ -6,8 +6,10 @@ Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number, write_exactly
@@ -17,6 +19,7 @@ from millstream.broker.schemas.value_schemas import ValueSchema, require_package
 
 # How many other versions of its subject an encoder looks for.
 VERSIONS_MAX = 1000
+ID_MAX = 2**31 - 1
 _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
 
 
@@ -36,10 +39,14 @@ class Encoded(NamedTuple):
 
 
 class _Format(NamedTuple):
-    """`write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone."""
+    """`write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone.
+
+    `keeps_type` gets the `parsed` of another schema, and a value that fits both. It tells if the type is the same."""
 
     write: Callable[[Any], tuple[bytes, bytes]]
     is_for_text: bool = False
+    parsed: Any = None
+    keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
 
 
 class Encoder:
@@ -51,23 +58,27 @@ class Encoder:
         require_packages(schema.type, _MODULES)
         try:
             format_of = {"AVRO": _avro, "JSON": _json, "PROTOBUF": _protobuf}[schema.type]
-            self._write, self.is_for_text = format_of(schema.text, schema.references)
+            self._format = format_of(schema.text, schema.references)
         except (KeyError, ValueError, RecursionError) as error:
             raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
+        self.is_for_text = self._format.is_for_text
         self._schema = schema
         self._find_version = find_version
         self._versions: dict[int, Encoder | None] = {schema.id: None}
 
     def encode(self, value: Any, read_with: int | None = None) -> Encoded:
-        """`read_with` is the id of the schema that the value had. It keeps that one if it may, and if it still fits.
+        """`read_with` is the id of the schema that the value had. If it may, the value keeps that schema where this one
+        refuses it or would change its type.
 
         Raises ValueError, which says what does not match."""
-        if read_with is not None:
+        if read_with is not None and 0 < read_with <= ID_MAX:
             with suppress(ValueError):
                 if (version := self._version(read_with)) is not None:
-                    return version.encode(value)
+                    encoded = version.encode(value)
+                    if not self._keeps_type(version, value):
+                        return encoded
         try:
-            return Encoded(self._schema, *self._write(value))
+            return Encoded(self._schema, *self._format.write(value))
         except (ValueError, RecursionError) as error:
             raise ValueError(f"it does not match the schema {self._schema.id}: {error}") from None
 
@@ -85,6 +96,14 @@ class Encoder:
             if isinstance(value, str | list | dict):
                 raise
             return self.encode(text)  # such as the key 7 of the type string
+
+    def _keeps_type(self, version: Encoder, value: Any) -> bool:
+        """The value must fit `version`."""
+        try:
+            self._format.write(value)
+            return self._schema.type == version._schema.type and self._format.keeps_type(version._format.parsed, value)
+        except (ValueError, RecursionError):
+            return False
 
     def _version(self, number: int) -> Encoder | None:
         if self._find_version is not None and number not in self._versions and len(self._versions) < VERSIONS_MAX:
@@ -104,12 +123,12 @@ def json_problem(error: ValueError) -> str:
 
 
 def _avro(text: str, references: Mapping[str, str]) -> _Format:
-    from millstream.broker.schemas.avro_encoding import encode_avro
+    from millstream.broker.schemas.avro_encoding import encode_avro, keeps_type
     from millstream.broker.schemas.avro_schema import parse_avro
 
     schema = parse_avro(text, references.values(), is_new=False, normalize=False).root
     is_for_text = any(each.kind in ("string", "bytes") for each in schema.branches or [schema])
-    return _Format(lambda value: (b"", encode_avro(schema, value)), is_for_text)
+    return _Format(lambda value: (b"", encode_avro(schema, value)), is_for_text, schema, partial(keeps_type, schema))
 
 
 def _json(text: str, references: Mapping[str, str]) -> _Format:
@@ -145,6 +164,8 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
             raise ValueError(f"the schema refers to {error.ref!r}, which it does not list") from None
         except OverflowError:
             raise ValueError("a number is too large to be checked") from None
+        except re.error as error:
+            raise ValueError(f"Python cannot read its pattern {error.pattern!r}: {error}") from None
         return b"", data
 
     return _Format(write, isinstance(schema, dict) and "string" in str(schema.get("type")))
@@ -153,4 +174,5 @@ def _json(text: str, references: Mapping[str, str]) -> _Format:
 def _protobuf(text: str, references: Mapping[str, str]) -> _Format:
     from millstream.broker.schemas.protobuf_values import ProtobufValues
 
-    return _Format(ProtobufValues(text, references).write)
+    messages = ProtobufValues(text, references)
+    return _Format(messages.write, parsed=messages, keeps_type=messages.keeps_type)

@@ -345,7 +345,7 @@ def test_blank_lines_are_skipped_unless_they_are_values(topic: Topic, kind, sche
     assert len(topic.stored()) == count
 
 
-def test_copied_records_keep_their_version_of_the_subject(topic: Topic) -> None:
+def test_copied_records_keep_their_version_when_the_latest_is_another_type(topic: Topic) -> None:
     topic.registry.set_compatibility(f"{topic.name}-value", "NONE")
     originals = [Stored(topic.register(each) + b"\2") for each in EVENTS[:2]] + [Stored(b"\0\0\1\0\0unknown")]
     topic.store(*originals)
@@ -358,6 +358,95 @@ def test_copied_records_keep_their_version_of_the_subject(topic: Topic) -> None:
     topic.produce(lines.splitlines()[0], "--format", "json", "--schema-id", str(int.from_bytes(originals[1].value[:5])))
 
     assert topic.stored() == [*originals * 3, originals[1]]
+
+
+def with_note(schema: dict[str, Any], **more: Any) -> dict[str, Any]:
+    return {**schema, **more, "fields": [*schema["fields"], {"name": "note", "type": "string", "default": ""}]}
+
+
+def messages(*names: str, more: str = "") -> str:
+    return 'syntax = "proto3"; ' + " ".join([f"message {name} {{ int32 order = 1; {more} }}" for name in names])
+
+
+@pytest.mark.parametrize(
+    ("kind", "first", "latest", "value", "version"),
+    [
+        ("AVRO", EVENTS[0], with_note(EVENTS[0]), {"order": 1}, "latest"),
+        ("AVRO", EVENTS[0], with_note(EVENTS[0], name="Paid", aliases=["Charged"]), {"order": 1}, "latest"),
+        ("AVRO", EVENTS, [EVENTS[0], with_note(EVENTS[1])], {"Refunded": {"order": 1}}, "latest"),
+        ("AVRO", record(n="int"), record(n=["null", "double"]), {"n": 1}, "latest"),
+        ("AVRO", record(n="long"), record(n="double"), {"n": 2**53 + 1}, "first"),
+        ("AVRO", record(event=EVENTS), record(event=EVENTS[::-1]), {"event": {"order": 1}}, "first"),
+        ("AVRO", EVENTS[0], record("Charged"), {"order": 1}, "first"),
+        ("JSON", {}, {"type": "object"}, {"order": 1}, "latest"),
+        ("PROTOBUF", messages("A"), messages("A", more="string note = 2;"), {"order": 1}, "latest"),
+        ("PROTOBUF", messages("A"), messages("B", "A"), {"order": 1}, "first"),
+    ],
+)
+def test_copied_record_gets_the_latest_schema_if_it_keeps_its_type(topic: Topic, kind, first, latest, value, version):
+    topic.registry.set_compatibility(f"{topic.name}-value", "NONE")
+    prefixes = {"first": topic.register(first, kind)}
+    topic.produce(json.dumps(value))
+    prefixes["latest"] = topic.register(latest, kind)
+    line = topic.consume("--json")
+
+    topic.produce(line, "--format", "json")
+    topic.console.change(
+        f"/topics/{topic.name}/lines", lines=line, format="json", value_format=f"schema:{topic.name}-value"
+    )
+
+    assert [each.value[:5] for each in topic.stored()[1:]] == [prefixes[version]] * 2
+
+
+def test_id_that_no_schema_can_have_is_ignored(topic: Topic) -> None:
+    prefix = topic.register("long")
+
+    topic.produce("\n".join([json.dumps({"value": 1, "value_schema": n}) for n in (-1, 0, 10**30)]), "--format", "json")
+
+    assert topic.stored() == [Stored(prefix + b"\2")] * 3
+
+
+@pytest.mark.parametrize(("kind", "schema"), [("AVRO", ["null", "long"]), ("JSON", {})])
+def test_tombstones_and_encoded_nulls_stay_apart(topic: Topic, kind: str, schema: Any) -> None:
+    topic.register(schema, kind)
+    topic.produce("a:1\nb:null\nc:", "--key-separator", ":", "--tombstones")
+    originals, lines = topic.stored(), topic.consume("--json")
+    deletion = json.dumps({**json.loads(lines.splitlines()[0]), "value": None})
+
+    topic.produce(lines + deletion, "--format", "json")
+    topic.command("produce", topic.name, "--format", "json", lines=lines.splitlines()[1], code=1)
+
+    assert "the null of a schema" in topic.errors
+    assert [each.value is None for each in originals] == [False, False, True]
+    assert topic.stored() == [*originals * 2, Stored(None, key=b"a")]
+
+
+def test_deep_json_keeps_its_digits(topic: Topic) -> None:
+    text = '[{"a": ' * 300 + '[1.10, {}, [], "é"]' + "}]" * 300
+    topic.store(Stored(topic.register({}, "JSON") + text.encode()))
+
+    assert f'"value": {text}, ' in topic.consume("--json")
+    assert f'"value": {text}, ' in topic.console.page(f"/topics/{topic.name}/download?type=json")
+
+
+WITH_ANY = 'syntax = "proto3"; import "google/protobuf/any.proto"; message A { google.protobuf.Any any = 1; }'
+
+
+@pytest.mark.parametrize(
+    ("kind", "schema", "line", "reason"),
+    [
+        ("PROTOBUF", WITH_ANY, '{"any": {"@type": 1}}', "an Any needs"),
+        ("PROTOBUF", WITH_ANY, '{"any": {"@type": "x/google.protobuf.Duration"}}', "an Any needs"),
+        ("PROTOBUF", WITH_ANY, r'{"\ud800": 1}', "does not match"),
+        ("JSON", {"pattern": r"^\p{L}+$"}, '"a"', "cannot read its pattern"),
+    ],
+)
+def test_value_on_which_a_package_fails_is_refused_with_a_reason(topic: Topic, kind, schema, line, reason) -> None:
+    topic.register(schema, kind)
+
+    topic.produce(line, code=1)
+
+    assert reason in topic.errors
 
 
 def test_key_keeps_its_bytes_when_a_header_names_its_schema(topic: Topic) -> None:
@@ -428,6 +517,21 @@ def test_nested_message_is_read_when_its_index_does_not_count_the_entry_of_a_map
     topic.send_form(0)
 
     assert topic.stored() == [original] * 2
+
+
+@pytest.mark.parametrize("is_map_first", [True, False])
+def test_nested_messages_beside_a_map_are_read_as_confluent_wrote_them(topic: Topic, is_map_first: bool) -> None:
+    nested = "message B { int32 id = 1; } message C { string name = 1; message D { bool ok = 3; } }"
+    parts = ["map<string, string> tags = 1;", nested][:: 1 if is_map_first else -1]
+    pool = DescriptorPool()
+    pool.Add(parse_protobuf(f'syntax = "proto3"; message A {{ {" ".join(parts)} }}', {}).file)
+    values = {"A.B": {"id": 7}, "A.C": {"name": "x"}, "A.C.D": {"ok": True}}
+    context = SerializationContext(topic.name, MessageField.VALUE)
+    for name, fields in values.items():
+        kind = GetMessageClass(pool.FindMessageTypeByName(name))
+        topic.store(Stored(ProtobufSerializer(kind, topic.registry)(kind(**fields), context)))
+
+    assert list(map(json.loads, topic.consume().splitlines())) == list(values.values())
 
 
 def test_field_of_protobuf_can_be_named_like_the_type(topic: Topic) -> None:
