@@ -53,6 +53,8 @@ def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:
         next_due = datetime.fromtimestamp(offset.next_due_ms / 1000, UTC).isoformat(" ", "seconds")
         jobs = "1 record is" if offset.delayed == 1 else f"{offset.delayed} records are"
         found.append(f"{jobs} delayed, the next one until {next_due}")
+    if offset.may_have_more_delayed:
+        found.append("more records may be delayed: not all due times are read yet")
     if offset.retried:
         jobs = "1 released record waits" if offset.retried == 1 else f"{offset.retried} released records wait"
         found.append(f"{jobs} for the next attempt")

@@ -12,6 +12,7 @@ from millstream.broker.client.offsets import end_offsets
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.share_groups import (
     DEAD_LETTERS_TAG,
+    INCOMPLETE_TAG,
     JOBS_TAG,
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -39,12 +40,14 @@ class ShareOffset:
     # report them.
     waiting_letters: int = 0
     problem: str = ""
-    # How many of the unfinished records are not due yet, are in work, and wait for their next attempt. They are 0 while
-    # no member reads the partition. `next_due_ms` is the Unix time at which the first delayed one is due.
+    # How many of the unfinished records are not due yet, are in work, and wait for their next attempt.
+    # `next_due_ms` is the Unix time at which the first delayed one is due.
     delayed: int = 0
     in_work: int = 0
     retried: int = 0
     next_due_ms: int | None = None
+    # The leader has not read all due times yet. It continues at the next request.
+    may_have_more_delayed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,7 +84,15 @@ def _offset(partition: DescribeShareGroupOffsetsResponsePartition) -> ShareOffse
     letters, _, problem = tagged.get(DEAD_LETTERS_TAG, b"0 ").decode().partition(" ")
     delayed, in_work, retried, next_due_ms = map(int, tagged.get(JOBS_TAG, b"0 0 0 -1").split())
     return ShareOffset(
-        start, lag, int(letters), problem, delayed, in_work, retried, None if next_due_ms < 0 else next_due_ms
+        start,
+        lag,
+        int(letters),
+        problem,
+        delayed,
+        in_work,
+        retried,
+        None if next_due_ms < 0 else next_due_ms,
+        INCOMPLETE_TAG in tagged,
     )
 
 

@@ -24,6 +24,9 @@ from millstream.broker.services.end_offsets import TIMEOUT_MS, TopicPartition, e
 from millstream.broker.services.other_nodes import ask_node
 from millstream.broker.services.share_groups import refusal, share_groups, share_partitions
 from millstream.broker.share_coordinator import NO_START_OFFSET, ShareSummary
+from millstream.broker.share_coordinator.records import SharePartitionId
+from millstream.broker.share_partitions.log_reader import EARLIEST
+from millstream.broker.share_partitions.share_partition import Jobs
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.primitives import ZERO_UUID
@@ -33,6 +36,7 @@ VERSION = 1
 # After this many groups, the event loop serves other requests, even if no group had to wait for another node.
 GROUPS_AT_ONCE = 200
 Topics: TypeAlias = list[messages.DescribeShareGroupOffsetsResponseTopic]
+Requested: TypeAlias = list[messages.DescribeShareGroupOffsetsRequestTopic]
 
 
 async def handle(
@@ -42,10 +46,7 @@ async def handle(
     if messages.DEAD_LETTERS_TAG in tags:
         if not is_allowed(services, context, CLUSTER_ACTION):  # other nodes may have only this permission
             require(services, context, DESCRIBE_CLUSTER)
-        for group in request.groups:
-            if group.topics and refusal(services) is None:
-                await share_partitions(services).write_dead_letters(group.group_id, _known(services, group.topics))
-        return await services.slices.run(_waiting_here(services, request))
+        return await _answer_as_leader(services, request)
     groups = []
     for number, group in enumerate(request.groups):
         if number % GROUPS_AT_ONCE == 0:
@@ -82,7 +83,8 @@ async def _describe(
     ends = await end_offsets(known, services, services.connect, services.slices)
     await services.slices.run(_fill(topics, summaries, ends))
     if with_jobs or services.metadata.image.resource_configs(RESOURCE_GROUP, group.group_id).get(DEAD_LETTER_QUEUE):
-        await _ask_leaders(services, group.group_id, topics)
+        counted = await services.slices.run(_to_count(services, group.group_id, topics)) if with_jobs else None
+        await _ask_leaders(services, group.group_id, topics, counted)
     return topics
 
 
@@ -151,7 +153,27 @@ def _lag(summary: ShareSummary, end_offset: int | None) -> int:
 # --- dead letters and jobs -------------------------------------------------------------------------------------------
 
 
-async def _ask_leaders(services: Services, group_id: str, topics: Topics) -> None:
+def _to_count(services: Services, group_id: str, topics: Topics) -> Steps[Requested]:
+    """The partitions whose jobs may be delayed, and those of a new group that begins with the oldest record."""
+    config = share_partitions(services).config_of(group_id)
+    has_delays, is_earliest = config.share_delivery_delay_enable, config.share_auto_offset_reset == EARLIEST
+    counted = []
+    for topic in topics:
+        indexes = [
+            each.partition_index
+            for each in topic.partitions
+            if not each.error_code
+            and (is_earliest if each.start_offset == NO_START_OFFSET else has_delays and each.lag != 0)
+        ]
+        if indexes:
+            counted.append(
+                messages.DescribeShareGroupOffsetsRequestTopic(topic_name=topic.topic_name, partitions=indexes)
+            )
+        yield
+    return counted
+
+
+async def _ask_leaders(services: Services, group_id: str, topics: Topics, counted: Requested | None) -> None:
     """Add what only the leaders know. One that does not answer is left out."""
     image = services.metadata.image
     by_place = {(topic.topic_id, each.partition_index): each for topic in topics for each in topic.partitions}
@@ -161,17 +183,18 @@ async def _ask_leaders(services: Services, group_id: str, topics: Topics) -> Non
         if (found := image.topics_by_id.get(topic_id)) and found.partitions[index].leader != NO_LEADER
     }
     request = messages.DescribeShareGroupOffsetsRequest(
-        groups=[messages.DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=None)],
-        unknown_tagged_fields=[(messages.DEAD_LETTERS_TAG, b"")],
+        groups=[messages.DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=counted or None)],
+        unknown_tagged_fields=[(messages.DEAD_LETTERS_TAG, b""), (messages.JOBS_TAG, b"")],
     )
     others = [_ask(services, leader, request) for leader in sorted(leaders) if leader != services.node_id]
-    answers = [await services.slices.run(_waiting_here(services, request)), *await asyncio.gather(*others)]
-    for answer in answers:
+    for answer in await asyncio.gather(_answer_as_leader(services, request), *others):
         for topic in answer.groups[0].topics if answer.groups else ():
             for each in topic.partitions:
                 described = by_place.get((topic.topic_id, each.partition_index))
                 if described is not None:
                     described.unknown_tagged_fields = each.unknown_tagged_fields
+                    if described.lag == UNKNOWN_LAG:
+                        described.lag = each.lag
 
 
 def _known(
@@ -201,8 +224,24 @@ async def _ask(
     return response or messages.DescribeShareGroupOffsetsResponse()
 
 
-def _waiting_here(
+async def _answer_as_leader(
     services: Services, request: messages.DescribeShareGroupOffsetsRequest
+) -> messages.DescribeShareGroupOffsetsResponse:
+    counted: dict[str, Mapping[SharePartitionId, Jobs]] = {}
+    for group in request.groups:
+        if group.topics and refusal(services) is None:
+            named = _known(services, group.topics)
+            if messages.JOBS_TAG in dict(request.unknown_tagged_fields or ()):
+                counted[group.group_id] = await share_partitions(services).count_jobs(group.group_id, named)
+            else:
+                await share_partitions(services).write_dead_letters(group.group_id, named)
+    return await services.slices.run(_waiting_here(services, request, counted))
+
+
+def _waiting_here(
+    services: Services,
+    request: messages.DescribeShareGroupOffsetsRequest,
+    counted: Mapping[str, Mapping[SharePartitionId, Jobs]],
 ) -> Steps[messages.DescribeShareGroupOffsetsResponse]:
     """The jobs of groups in the partitions that this node leads, and the dead letters that it has to write."""
     share_partitions = services.share_partitions_in_use()
@@ -210,12 +249,17 @@ def _waiting_here(
     groups = []
     for group in request.groups:
         described = messages.DescribeShareGroupOffsetsResponseGroup(group_id=group.group_id)
-        for identity, jobs in ({} if share_partitions is None else share_partitions.jobs(group.group_id)).items():
+        loaded = {} if share_partitions is None else share_partitions.jobs(group.group_id)
+        for identity, jobs in {**loaded, **counted.get(group.group_id, {})}.items():
             partition = _partition(identity.index)
+            if jobs.unfinished is not None:
+                partition.lag = jobs.unfinished
             next_due_ms = -1 if jobs.next_due_ms is None else jobs.next_due_ms
             fields = [(messages.JOBS_TAG, f"{jobs.delayed} {jobs.in_work} {jobs.retried} {next_due_ms}".encode())]
             if letters := waiting.get(identity):
                 fields.insert(0, (messages.DEAD_LETTERS_TAG, f"{letters.count} {letters.problem}".encode()))
+            if not jobs.is_complete:
+                fields.append((messages.INCOMPLETE_TAG, b""))
             partition.unknown_tagged_fields = fields
             described.topics.append(
                 messages.DescribeShareGroupOffsetsResponseTopic(topic_id=identity.topic_id, partitions=[partition])

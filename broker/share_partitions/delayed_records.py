@@ -38,6 +38,10 @@ class DelayedRecords:
     # --- checking ----------------------------------------------------------------------------------------------
 
     @property
+    def unchecked(self) -> Iterable[Span]:
+        return self._unchecked
+
+    @property
     def next_unchecked(self) -> int | None:
         return self._unchecked[0].first if self._unchecked else None
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.partition import PartitionTable, RemoteRecords
+from millstream.broker.partition import Partition, PartitionTable, RemoteRecords
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Deferred
 from millstream.broker.share_coordinator.client import ShareStateClient
@@ -52,6 +52,7 @@ class SharePartitionManager:
         self._share_partitions = SharePartitionTable(
             states, config_of, clock=clock, loop=loop, slices=slices, queues=queues, remote_records=remote_records
         )
+        self.config_of = config_of
         self._queues = queues
         self._partitions = partitions
         partitions.on_leadership(self._share_partitions.leadership_changed)
@@ -92,11 +93,20 @@ class SharePartitionManager:
 
     async def write_dead_letters(self, group_id: str, partitions: Collection[TopicIdPartition]) -> None:
         """Continue to write those that the former leaders of these partitions have left, also without members."""
-        found = [self._partitions.find_by_id(*each) for each in partitions]
-        led = [each for each in found if each is not None and each.check_leader() is ErrorCode.NONE]
-        for share_partition in await self._share_partitions.load(group_id, led):
+        for share_partition in await self._share_partitions.load(group_id, self._led(partitions)):
             if not self._members.sessions.has_group(group_id):
                 share_partition.close_when_unused()
+
+    async def count_jobs(
+        self, group_id: str, partitions: Collection[TopicIdPartition]
+    ) -> Mapping[SharePartitionId, Jobs]:
+        """Like `jobs`, but also those that no member has reached. It takes up to a second."""
+        table = self._share_partitions
+        return await table.counter.count(group_id, self._led(partitions), table.config_of(group_id))
+
+    def _led(self, partitions: Collection[TopicIdPartition]) -> list[Partition]:
+        found = [self._partitions.find_by_id(*each) for each in partitions]
+        return [each for each in found if each is not None and each.check_leader() is ErrorCode.NONE]
 
     def pass_time(self, ms: int) -> None:
         """For tests: let time pass for the records that exist."""

@@ -92,6 +92,8 @@ class DelayedJobs(Protocol):
 
     @property
     def count(self) -> int: ...
+    @property
+    def unchecked(self) -> Iterable[Span]: ...
     def start_offset(self, end_offset: int) -> int: ...
     def add_unchecked(self, span: Span) -> None: ...
 
@@ -434,6 +436,16 @@ class RecordLocks:
         for records in untouched:
             self._ranges.remove(records)
         return [Span(each.first, each.last) for each in untouched]
+
+    def unchecked(self, log_start_offset: int, end_offset: int) -> list[Span]:
+        """The records of the log that were never delivered, and whose due time is unknown. They are sorted."""
+        if self.delayed is None:
+            spans = [Span(each.first, each.last) for each in self._ranges if each.is_free and not each.delivery_count]
+        else:
+            spans = list(self.delayed.unchecked)
+        spans.append(Span(self.end_offset, end_offset - 1))
+        in_log = (Span(max(first, log_start_offset), min(last, end_offset - 1)) for first, last in spans)
+        return [each for each in in_log if each.first <= each.last]
 
     def add_new(self, end_offset: int) -> None:
         """The log now ends at `end_offset`. It is not known when the new records are due."""

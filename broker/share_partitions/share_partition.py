@@ -63,12 +63,15 @@ class FetchLimits:
 class Jobs(NamedTuple):
     """How many jobs are delayed, are in work, and wait for their next attempt.
 
-    `next_due_ms` is the Unix time at which the first delayed one is due."""
+    `next_due_ms` is the Unix time at which the first delayed one is due. `unfinished` also includes the waiting ones,
+    if they were counted. Without `is_complete`, some of those may be delayed: their due times are not read yet."""
 
     delayed: int
     in_work: int
     retried: int
     next_due_ms: int | None
+    unfinished: int | None = None
+    is_complete: bool = True
 
 
 @dataclass(slots=True)
@@ -346,6 +349,11 @@ class SharePartition:
     def delayed_jobs_count(self) -> int:
         """The number of jobs that are not due yet."""
         return 0 if self._delays is None else self._delays.count
+
+    @property
+    def locks(self) -> RecordLocks:
+        """Others must not change them."""
+        return self._locks
 
     @property
     def jobs(self) -> Jobs:

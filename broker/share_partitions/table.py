@@ -15,6 +15,7 @@ from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
+from millstream.broker.share_partitions.job_counts import JobCounter
 from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.share_partition import Jobs, SharePartition
 from millstream.broker.share_partitions.skipped_time import SkippedTime
@@ -55,6 +56,9 @@ class SharePartitionTable:
         self._releasing = asyncio.Semaphore(RELEASES_AT_ONCE)
         self._skipped: list[SkippedTime] = []
         self.member_limits = MemberLimits()
+        self.counter = JobCounter(
+            states, self.find, clock=clock, loop=loop, remote_records=remote_records, skipped=self._skipped
+        )
 
     def find(self, identity: SharePartitionId) -> SharePartition | None:
         return self._by_id.get(identity)
@@ -182,6 +186,7 @@ class SharePartitionTable:
 
     def pass_time(self, ms: int) -> None:
         self._skipped.append(SkippedTime(self._clock.now_ms(), ms))
+        self.counter.forget_all()
         for share_partition in tuple(self._by_id.values()):
             share_partition.pass_time(ms)
 
@@ -191,6 +196,7 @@ class SharePartitionTable:
             share_partition.close_when_unused()
 
     def close(self) -> None:
+        self.counter.forget_all()
         for task in self._loading:
             task.cancel()
         for share_partition in tuple(self._by_id.values()):

@@ -15,6 +15,8 @@ from support.processes.share_consumers import configure_group
 
 import millstream
 from millstream.broker.cli.app import run
+from millstream.broker.cli.options import connected
+from millstream.broker.client.share_groups import share_offsets
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "queues.md"
 DEADLINE_S = 60
@@ -103,6 +105,19 @@ def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -
     deliver(producer(cluster.bootstrap), "growing", [{"value": b"%d" % each, "partition": each} for each in (0, 1)])
 
     assert sorted(value for poll in work(cluster, "growing", 2) for value in poll) == [b"0", b"1"]
+
+
+def test_jobs_of_a_new_group_are_counted_before_one_is_finished(cluster: millstream.Cluster) -> None:
+    cluster.produce("untouched", [b"a", b"b", b"c"])
+    configure_group(cluster.bootstrap, "untouched", share_auto_offset_reset="earliest", share_delivery_pause="true")
+    worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "untouched"})
+    worker.subscribe(["untouched"])
+    with connected(cluster.bootstrap) as client:
+        while not (offsets := share_offsets(client, "untouched")):
+            worker.poll(0.2)
+        worker.close()
+
+    assert [each.lag for each in offsets.values()] == [3]
 
 
 def test_group_may_lock_jobs_for_an_hour_and_try_them_25_times(capsys: pytest.CaptureFixture[str]) -> None:

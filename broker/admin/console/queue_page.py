@@ -239,6 +239,8 @@ async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redri
             if each.problem
         ],
     )
+    if any(each.may_have_more_delayed for each in found):
+        view.notes.append("Some waiting jobs may be delayed: not all due times are read yet.")
     if view.dead_letters:
         await redriver.failed(visitor, view)
     return view

@@ -6,7 +6,9 @@ import json
 
 import pytest
 from confluent_kafka import Producer
+from support.processes.confluent import deliver, producer
 from support.processes.console_client import ConsoleClient
+from support.processes.share_consumers import configure_group
 
 import millstream
 from millstream.broker.cli.app import run
@@ -61,6 +63,28 @@ def test_queue_shows_its_jobs_and_gives_failed_ones_back(cluster: millstream.Clu
     console.change("/groups/resizers/redrive")
     view = console.view(page)
     assert (view["failed"], view["waiting"]) == ([], 5)
+
+
+def test_delayed_jobs_are_shown_without_workers(
+    cluster: millstream.Cluster, console: ConsoleClient, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster.create_topic("reminders", partitions=3)
+    configure_group(cluster.bootstrap, "reminders", share_delivery_delay_enable="true")
+    with connected(cluster.bootstrap) as client:
+        set_start_offsets(client, "reminders", {("reminders", index): 0 for index in range(3)})
+    jobs = [
+        {"key": b"user 7", "value": b"call", "partition": index, "headers": headers}
+        for index in range(3)
+        for headers in ([], [("deliver-after", b"1h")], [("deliver-at", b"2100-01-01T00:00:00Z")])
+    ]
+    deliver(producer(cluster.bootstrap, compression_type="lz4"), "reminders", jobs)
+
+    while (view := console.view("/groups/reminders/queue"))["delayed"] < 6 or view["notes"]:
+        pass  # the nodes have the setting a moment later
+
+    assert (view["waiting"], view["delayed"]) == (3, 6)
+    assert run(["groups", "describe", "reminders", "-b", cluster.bootstrap]) == 0
+    assert capsys.readouterr().out.count("2 records are delayed, the next one until") == 3
 
 
 def test_queue_is_paused_and_resumed(cluster: millstream.Cluster, console: ConsoleClient) -> None:

@@ -58,6 +58,12 @@ class Jobs(LeaderWorld):
         self.loop.settle()
         return [offset for first, last, _ in ranges for offset in range(first, last + 1)]
 
+    def count(self) -> tuple[int | None, int, int, bool]:
+        """What a person sees: the unfinished jobs, those that are delayed and in work, and whether that is all."""
+        table = self.share_partitions
+        [jobs] = self.run(table.counter.count(GROUP, [self.source], table.config_of(GROUP))).values()
+        return jobs.unfinished, jobs.delayed, jobs.in_work, jobs.is_complete
+
     def answer(self, kind: int, *offsets: int) -> None:
         self.run(self.shared.acknowledge("m1", [Acknowledgement(each, each, [kind]) for each in offsets]))
 
@@ -141,7 +147,7 @@ def test_thousands_of_delayed_jobs_do_not_stop_the_next_one(jobs: Jobs, compress
     jobs.write(None)
 
     assert jobs.take() == [10_000]
-    assert jobs.shared.jobs == (10_000, 1, 0, jobs.clock.now_ms() + HOUR_MS)
+    assert jobs.shared.jobs == (10_000, 1, 0, jobs.clock.now_ms() + HOUR_MS, None, True)
 
 
 def test_jobs_that_are_due_together_are_delivered_within_the_limit_of_locks(jobs: Jobs) -> None:
@@ -178,6 +184,65 @@ def test_delayed_jobs_wait_again_after_a_restart(jobs: Jobs) -> None:
     assert jobs.take() == [0, 4]
     jobs.loop.advance(4000)
     assert jobs.take() == [2]
+
+
+@pytest.mark.parametrize("compression", [Compression.NONE, Compression.LZ4])
+def test_delayed_jobs_are_counted_without_members_after_a_restart(jobs: Jobs, compression: Compression) -> None:
+    jobs.write(("deliver-after", HOUR_MS), None, ("deliver-after", 2 * HOUR_MS), None, compression=compression)
+    assert jobs.take() == [1, 3]
+    assert jobs.count() == (4, 2, 2, True)
+    jobs.answer(ACCEPT, 1)
+
+    jobs.restart_leader()
+
+    assert jobs.count() == (3, 2, 0, True)
+    jobs.write(("deliver-after", 1000), None, compression=compression)
+    assert jobs.count() == (5, 3, 0, True)
+    jobs.loop.advance(1000)
+    assert jobs.count() == (5, 2, 0, True)
+    assert jobs.share_partitions.of_group(GROUP) == []
+
+
+def test_delayed_jobs_of_a_paused_group_are_counted(jobs: Jobs) -> None:
+    jobs.write(("deliver-after", HOUR_MS))
+    assert jobs.take() == []
+    jobs.group_settings["share.delivery.pause"] = "true"
+    jobs.write(None, ("deliver-after", HOUR_MS))
+    assert jobs.take() == []
+
+    assert jobs.count() == (3, 2, 0, True)
+
+
+def test_delayed_jobs_behind_a_long_backlog_are_counted(jobs: Jobs) -> None:
+    for _ in range(30):
+        jobs.write(*[None] * 999, ("deliver-after", HOUR_MS))
+    assert len(jobs.take(records=10, is_strict=True)) == 10
+
+    assert jobs.count() == (30_000, 30, 10, True)
+
+
+def test_count_follows_a_changed_delay(jobs: Jobs) -> None:
+    jobs.write(None, None)
+    assert jobs.count() == (2, 0, 0, True)
+
+    jobs.group_settings["share.delivery.delay.ms"] = str(HOUR_MS)
+
+    assert jobs.count() == (2, 2, 0, True)
+
+
+def test_count_says_that_it_is_incomplete_when_too_many_jobs_are_delayed(jobs: Jobs) -> None:
+    jobs.group_settings |= {"share.delivery.delay.max.records": "100", "share.delivery.delay.ms": str(HOUR_MS)}
+    for _ in range(12):
+        jobs.source.append(
+            build_batch([Record(place, jobs.clock.now_ms(), None, bytes(3000), []) for place in range(100)]),
+            now_ms=jobs.clock.now_ms(),
+        )
+    jobs.loop.settle()
+
+    unfinished, delayed, _, is_complete = jobs.count()
+
+    assert 100 <= delayed < unfinished == 1200
+    assert not is_complete
 
 
 def test_restarted_leader_reads_due_times_only_where_records_are_unfinished(jobs: Jobs) -> None:
