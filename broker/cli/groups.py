@@ -196,6 +196,7 @@ def _share_rows(description: GroupDescription, offsets: Mapping[TopicPartition, 
                 "next_due_ms": offset.next_due_ms,
                 "in_work": offset.in_work,
                 "retried": offset.retried,
+                "expired_locks": offset.expired_locks,
             }
         )
     return rows

@@ -58,6 +58,13 @@ def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:
     if offset.retried:
         jobs = "1 released record waits" if offset.retried == 1 else f"{offset.retried} released records wait"
         found.append(f"{jobs} for the next attempt")
+    if offset.last_expiry_ms is not None:
+        last = datetime.fromtimestamp(offset.last_expiry_ms / 1000, UTC).isoformat(" ", "seconds")
+        locks = "1 lock has" if offset.expired_locks == 1 else f"{offset.expired_locks} locks have"
+        found.append(
+            f"{locks} expired, the last one at {last}, so jobs may run twice: set share.member.max.record.locks, "
+            "or raise share.record.lock.duration.ms"
+        )
     if count := offset.waiting_letters:
         why = offset.problem or "they are being written"
         letters = "1 dead letter is" if count == 1 else f"{count} dead letters are"

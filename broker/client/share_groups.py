@@ -12,6 +12,7 @@ from millstream.broker.client.offsets import end_offsets
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.share_groups import (
     DEAD_LETTERS_TAG,
+    EXPIRED_LOCKS_TAG,
     INCOMPLETE_TAG,
     JOBS_TAG,
     AlterShareGroupOffsetsRequest,
@@ -48,6 +49,9 @@ class ShareOffset:
     next_due_ms: int | None = None
     # The leader has not read all due times yet. It continues at the next request.
     may_have_more_delayed: bool = False
+    # Locks that have expired lately, and the Unix time of the last one.
+    expired_locks: int = 0
+    last_expiry_ms: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,6 +87,7 @@ def _offset(partition: DescribeShareGroupOffsetsResponsePartition) -> ShareOffse
     tagged = dict(partition.unknown_tagged_fields or ())
     letters, _, problem = tagged.get(DEAD_LETTERS_TAG, b"0 ").decode().partition(" ")
     delayed, in_work, retried, next_due_ms = map(int, tagged.get(JOBS_TAG, b"0 0 0 -1").split())
+    expired_locks, expired_ms = map(int, tagged.get(EXPIRED_LOCKS_TAG, b"0 0").split()[:2])
     return ShareOffset(
         start,
         lag,
@@ -91,8 +96,10 @@ def _offset(partition: DescribeShareGroupOffsetsResponsePartition) -> ShareOffse
         delayed,
         in_work,
         retried,
-        None if next_due_ms < 0 else next_due_ms,
-        INCOMPLETE_TAG in tagged,
+        next_due_ms=None if next_due_ms < 0 else next_due_ms,
+        may_have_more_delayed=INCOMPLETE_TAG in tagged,
+        expired_locks=expired_locks,
+        last_expiry_ms=expired_ms or None,
     )
 
 

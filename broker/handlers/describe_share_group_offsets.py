@@ -177,21 +177,23 @@ async def _ask_leaders(services: Services, group_id: str, topics: Topics, counte
     """Add what only the leaders know. One that does not answer is left out."""
     image = services.metadata.image
     by_place = {(topic.topic_id, each.partition_index): each for topic in topics for each in topic.partitions}
-    leaders = {
-        found.partitions[index].leader
+    leader_of = {
+        (topic_id, index): found.partitions[index].leader
         for topic_id, index in by_place
-        if (found := image.topics_by_id.get(topic_id)) and found.partitions[index].leader != NO_LEADER
+        if (found := image.topics_by_id.get(topic_id)) and 0 <= index < len(found.partitions)
     }
     request = messages.DescribeShareGroupOffsetsRequest(
         groups=[messages.DescribeShareGroupOffsetsRequestGroup(group_id=group_id, topics=counted or None)],
         unknown_tagged_fields=[(messages.DEAD_LETTERS_TAG, b""), (messages.JOBS_TAG, b"")],
     )
-    others = [_ask(services, leader, request) for leader in sorted(leaders) if leader != services.node_id]
-    for answer in await asyncio.gather(_answer_as_leader(services, request), *others):
+    others = sorted(set(leader_of.values()) - {NO_LEADER, services.node_id})
+    asked = [_answer_as_leader(services, request), *(_ask(services, each, request) for each in others)]
+    for node_id, answer in zip([services.node_id, *others], await asyncio.gather(*asked), strict=True):
         for topic in answer.groups[0].topics if answer.groups else ():
             for each in topic.partitions:
-                described = by_place.get((topic.topic_id, each.partition_index))
-                if described is not None:
+                # A former leader still knows its expired locks, but not the jobs.
+                if leader_of.get(place := (topic.topic_id, each.partition_index)) == node_id:
+                    described = by_place[place]
                     described.unknown_tagged_fields = each.unknown_tagged_fields
                     if described.lag == UNKNOWN_LAG:
                         described.lag = each.lag
@@ -246,11 +248,13 @@ def _waiting_here(
     """The jobs of groups in the partitions that this node leads, and the dead letters that it has to write."""
     share_partitions = services.share_partitions_in_use()
     waiting = {} if share_partitions is None else share_partitions.waiting_letters()
+    expired = {} if share_partitions is None else share_partitions.expired_locks.recent()
     groups = []
     for group in request.groups:
         described = messages.DescribeShareGroupOffsetsResponseGroup(group_id=group.group_id)
         loaded = {} if share_partitions is None else share_partitions.jobs(group.group_id)
-        for identity, jobs in {**loaded, **counted.get(group.group_id, {})}.items():
+        unread = {each: Jobs(0, 0, 0, None) for each in expired if each.group_id == group.group_id}
+        for identity, jobs in {**unread, **loaded, **counted.get(group.group_id, {})}.items():
             partition = _partition(identity.index)
             if jobs.unfinished is not None:
                 partition.lag = jobs.unfinished
@@ -258,6 +262,8 @@ def _waiting_here(
             fields = [(messages.JOBS_TAG, f"{jobs.delayed} {jobs.in_work} {jobs.retried} {next_due_ms}".encode())]
             if letters := waiting.get(identity):
                 fields.insert(0, (messages.DEAD_LETTERS_TAG, f"{letters.count} {letters.problem}".encode()))
+            if locks := expired.get(identity):
+                fields.append((messages.EXPIRED_LOCKS_TAG, f"{locks.records} {locks.last_ms}".encode()))
             if not jobs.is_complete:
                 fields.append((messages.INCOMPLETE_TAG, b""))
             partition.unknown_tagged_fields = fields

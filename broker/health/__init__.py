@@ -1,8 +1,8 @@
 """Decides what is wrong with a cluster and its nodes.
 
-`cluster.py` checks the metadata image and the quorum, `node.py` the state of one node, and `replicas.py` its replicas.
-All return findings. Health checks, `millstream cluster health`, the console, metrics and alerts all show these
-findings, in the same words.
+`cluster.py` checks the metadata image and the quorum, `node.py` the state of one node, `replicas.py` its replicas, and
+`queues.py` its share groups. All return findings. Health checks, `millstream cluster health`, the console, metrics and
+alerts all show these findings, in the same words.
 
 A node needs only `node.py` at its start, so import the modules of this package directly.
 """

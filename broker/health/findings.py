@@ -54,6 +54,7 @@ class Kind(StrEnum):
     CLOCK_JUMPED = "clock_jumped"
     MIRROR_FAILED = "mirror_failed"
     SHARE_GROUPS_PAUSED = "share_groups_paused"
+    SHARE_LOCKS_EXPIRED = "share_locks_expired"
 
 
 class Finding(msgspec.Struct, frozen=True):

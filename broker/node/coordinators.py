@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING
 from millstream.broker.controller import NewTopic
 from millstream.broker.coordination import CoordinatorRegistry, LazyCoordinator
 from millstream.broker.groups import GroupCoordinator
+from millstream.broker.health.findings import Finding
+from millstream.broker.health.queues import expired_lock_findings
 from millstream.broker.metadata import (
     DEAD_LETTERS_MIN_LEVEL,
     RESOURCE_GROUP,
@@ -180,6 +182,11 @@ class Coordinators:
     def share_partitions_in_use(self) -> SharePartitionManager | None:
         """None until the first member of a share group reads from this node."""
         return self.__dict__.get("_share_partitions")
+
+    def findings(self) -> list[Finding]:
+        shared = self.share_partitions_in_use()
+        expired = [] if shared is None else [each.partition for each in shared.expired_locks.recent().values()]
+        return list(expired_lock_findings(self._core.dynamic_config.static.node_id, expired))
 
     def _partition_count_of(self, topic_name: str) -> int | None:
         topic = self._core.publisher.image.topics_by_name.get(topic_name)

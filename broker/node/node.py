@@ -340,7 +340,7 @@ class Node:
             certificates=self._security.used_certificates,
             now_ms=self._core.clock.now_ms,
             clock_has_jumped=lambda: self._core.clock.has_jumped,
-            of_replicas=self._partition_services.findings,
+            of_replicas=lambda: [*self._partition_services.findings(), *self._coordinators.findings()],
         )
         self._coordinators = Coordinators(
             self._core,

@@ -53,6 +53,7 @@ class SharePartitionManager:
             states, config_of, clock=clock, loop=loop, slices=slices, queues=queues, remote_records=remote_records
         )
         self.config_of = config_of
+        self.expired_locks = self._share_partitions.expired_locks
         self._queues = queues
         self._partitions = partitions
         partitions.on_leadership(self._share_partitions.leadership_changed)

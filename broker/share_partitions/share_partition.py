@@ -20,6 +20,7 @@ from millstream.broker.share_coordinator.state_batches import RecordState, State
 from millstream.broker.share_partitions.backoff import NO_BACKOFF, shortest_deadline_ms
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import DeadLetters, WaitingLetters, found_dead
+from millstream.broker.share_partitions.expired_locks import ExpiredLocks
 from millstream.broker.share_partitions.log_reader import EARLIEST, LogReader, divided, oldest_timestamp, scan
 from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.record_locks import (
@@ -100,6 +101,7 @@ class SharePartition:
         on_closed: Callable[[SharePartition], None],
         queues: DeadLetterQueues,
         member_limits: MemberLimits,
+        expired_locks: ExpiredLocks,
         remote_records: RemoteRecords | None = None,
         skipped: Sequence[SkippedTime] = (),
     ) -> None:
@@ -117,6 +119,7 @@ class SharePartition:
         self._releasing = releasing
         self._on_closed = on_closed
         self._member_limits = member_limits
+        self._expired_locks = expired_locks
         self.stored = StoredState(identity, leader_epoch, states, loop)
         self._locks = RecordLocks(0)
         self._unlocking: asyncio.TimerHandle | None = None
@@ -428,6 +431,7 @@ class SharePartition:
         has_ended = self._locks.end_backoff(now_ms)
         for member_id, count in self._locks.expired_counts(now_ms).items():
             self._member_limits.expired(self.identity.group_id, member_id, count)
+            self._expired_locks.add(self.identity, str(self.partition), count)
         released = self._locks.expire(now_ms, self._config())
         self._schedule_unlocking()
         if released:

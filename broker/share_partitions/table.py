@@ -15,6 +15,7 @@ from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
+from millstream.broker.share_partitions.expired_locks import ExpiredLocks
 from millstream.broker.share_partitions.job_counts import JobCounter
 from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.share_partition import Jobs, SharePartition
@@ -56,6 +57,7 @@ class SharePartitionTable:
         self._releasing = asyncio.Semaphore(RELEASES_AT_ONCE)
         self._skipped: list[SkippedTime] = []
         self.member_limits = MemberLimits()
+        self.expired_locks = ExpiredLocks(config_of, clock)
         self.counter = JobCounter(
             states, self.find, clock=clock, loop=loop, remote_records=remote_records, skipped=self._skipped
         )
@@ -129,6 +131,7 @@ class SharePartitionTable:
             on_closed=self._remove,
             queues=self._queues,
             member_limits=self.member_limits,
+            expired_locks=self.expired_locks,
             remote_records=self._remote_records,
             skipped=self._skipped,
         )

@@ -132,6 +132,9 @@ DEAD_LETTERS_TAG = 10_000
 JOBS_TAG = 10_001
 # In a partition: not all due times are read yet, so more jobs may be delayed. It has no content.
 INCOMPLETE_TAG = 10_002
+# In a partition: how many locks have expired lately, a space, and the Unix time of the last one in ms. Readers ignore
+# further numbers.
+EXPIRED_LOCKS_TAG = 10_003
 
 
 class DescribeShareGroupOffsetsResponseTopic(Struct):

@@ -91,6 +91,7 @@ class QueueView:
     retrying: int
     dead_letters: str
     now_ms: int
+    expired_locks: int = 0
     failed: list[FailedJob] = field(default_factory=list)
     has_more_failed: bool = False
     notes: list[str] = field(default_factory=list)
@@ -233,12 +234,18 @@ async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redri
         retrying=sum(each.retried for each in found),
         dead_letters=settings.get(DEAD_LETTER_QUEUE, ""),
         now_ms=visitor.services.clock.now_ms(),
+        expired_locks=sum(each.expired_locks for each in found),
         notes=[
             f"Failed jobs of {topic}, partition {partition}, cannot be kept: {each.problem}."
             for (topic, partition), each in visible.items()
             if each.problem
         ],
     )
+    if view.expired_locks:
+        view.notes.append(
+            f"{count_text(view.expired_locks, 'lock')} expired before a worker answered, so jobs may run twice. "
+            "Set share.member.max.record.locks of the group, or raise share.record.lock.duration.ms."
+        )
     if any(each.may_have_more_delayed for each in found):
         view.notes.append("Some waiting jobs may be delayed: not all due times are read yet.")
     if view.dead_letters:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Producer, ShareConsumer
 from support.processes.confluent import deliver, producer
 from support.processes.console_client import ConsoleClient
 from support.processes.share_consumers import configure_group
@@ -85,6 +85,38 @@ def test_delayed_jobs_are_shown_without_workers(
     assert (view["waiting"], view["delayed"]) == (3, 6)
     assert run(["groups", "describe", "reminders", "-b", cluster.bootstrap]) == 0
     assert capsys.readouterr().out.count("2 records are delayed, the next one until") == 3
+
+
+def test_expired_locks_are_shown_until_the_group_gets_a_limit(
+    cluster: millstream.Cluster, console: ConsoleClient, capsys: pytest.CaptureFixture[str]
+) -> None:
+    cluster.create_topic("slow", partitions=1)
+    with connected(cluster.bootstrap) as client:
+        set_start_offsets(client, "slow", {("slow", 0): 0})
+    cluster.produce("slow", [b"a", b"b", b"c"])
+    worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "slow"})
+    worker.subscribe(["slow"])
+    while not worker.poll(0.2):
+        pass
+
+    def output(*command: str) -> str:
+        run([*command, "-b", cluster.bootstrap])
+        return capsys.readouterr().out
+
+    try:
+        cluster.pass_queue_time(31)
+        worker.close()
+
+        view = console.view("/groups/slow/queue")
+        assert view["expired_locks"] == 3
+        assert "share.member.max.record.locks" in view["notes"][0]
+        assert "slow-0: 3 locks have expired" in output("groups", "describe", "slow")
+        assert "slow-0. Set share.member.max.record.locks" in " ".join(output("cluster", "health").split())
+    finally:
+        configure_group(cluster.bootstrap, "slow", share_member_max_record_locks="1")
+    while "Locks of share groups" in output("cluster", "health"):
+        pass  # the leader has the setting a moment later
+    assert console.view("/groups/slow/queue")["expired_locks"] == 0
 
 
 def test_queue_is_paused_and_resumed(cluster: millstream.Cluster, console: ConsoleClient) -> None:
