@@ -151,7 +151,10 @@ class DeliveryDelays:
         # Unchecked records may have been delayed jobs. But if they exceed the limit for those, they were a backlog.
         may_be_delayed = unchecked if _count(unchecked) <= config.share_delivery_delay_max_records else []
         given_up = self._locks.give_up(sorted([*delayed, *may_be_delayed]), config)
-        self._locks.drop_before(offset, config)
+        if due := self._locks.drop_before(offset, config):
+            logger.warning(
+                "%s has lost up to %d records: the topic deleted them before they were finished", self._name, due
+            )
         if given_up:
             self._on_dead(given_up, Reason.DELETED)
 

@@ -408,19 +408,24 @@ class RecordLocks:
 
     # --- the borders -------------------------------------------------------------------------------------------
 
-    def drop_before(self, offset: int, config: GroupConfig) -> None:
-        """The log now begins at `offset`. Dead letters, and records that can become one, keep their state."""
+    def drop_before(self, offset: int, config: GroupConfig) -> int:
+        """The log now begins at `offset`. Dead letters, and records that can become one, keep their state.
+
+        Returns the number of unfinished offsets that are dropped."""
         if offset <= self.start_offset:
-            return
+            return 0
+        lost = max(0, offset - self.end_offset)
         self._ranges.split(offset)
         kept = {RecordState.ARCHIVING}
         if config.errors_deadletterqueue_topic_name:
             kept.add(RecordState.ACQUIRED)
         for records in self._ranges.within(Span(self.start_offset, offset - 1)):
             if records.state not in kept:
+                lost += records.last - records.first + 1
                 self._ranges.remove(records)
         self.end_offset = max(self.end_offset, offset)
         self._move_start()
+        return lost
 
     def _move_start(self) -> None:
         """The first unfinished record is the start."""

@@ -181,7 +181,8 @@ class SharePartition:
                 logger.error("cannot look up where %s begins in %s: %s", self.identity.group_id, self.partition, error)
                 self.close(ErrorCode.KAFKA_STORAGE_ERROR)
                 return
-            if config.share_auto_offset_reset != EARLIEST:
+            # Without a stored start, nobody would notice that the log has deleted delayed jobs.
+            if config.share_auto_offset_reset != EARLIEST or config.share_delivery_delay_enable:
                 return
         else:
             # After an unclean election, the log may be shorter than before.
@@ -244,7 +245,13 @@ class SharePartition:
             return fetched
         if config.share_delivery_delay_enable or self._delays is not None:
             self._delay_jobs(config)
-        self._locks.drop_before(self.partition.log_start_offset, config)
+        if lost := self._locks.drop_before(self.partition.log_start_offset, config):
+            logger.warning(
+                "share group %s in %s has lost up to %d records: the topic deleted them before they were finished",
+                self.identity.group_id,
+                self.partition,
+                lost,
+            )
         while min(limits.records, limits.size_bytes, limits.ranges) > 0 and self._has_more(config):
             if fetched.acquired and self._locks.is_next_suspect(config):
                 break  # They are delivered alone, so the next request gets them.
@@ -327,6 +334,8 @@ class SharePartition:
             self._delays = None
             return
         if self._delays is None:
+            if not self.stored.has_start:
+                self.stored.begin(self._store(()))  # The group had no delays when this was loaded.
             # Few groups need it.
             from millstream.broker.share_partitions.delivery_delays import DeliveryDelays
 

@@ -363,6 +363,40 @@ def test_jobs_that_are_deleted_without_workers_become_dead_letters(
     assert [headers_of(each)["offset"] for each in jobs.letters()] == ["0", "2"]
 
 
+@pytest.mark.parametrize("delays_at_first", ["true", "false"])
+def test_deleted_jobs_become_dead_letters_when_the_group_has_finished_none(jobs: Jobs, delays_at_first: str) -> None:
+    jobs.create_queue()
+    jobs.group_settings |= {"errors.deadletterqueue.topic.name": QUEUE, "share.auto.offset.reset": "earliest"}
+    jobs.group_settings["share.delivery.delay.enable"] = delays_at_first
+    jobs.restart_leader()
+    assert jobs.initialize(start_offset=-1, state_epoch=2) is ErrorCode.NONE
+    jobs.shared = jobs.open()
+    jobs.group_settings |= DELAY
+    jobs.write(("deliver-after", HOUR_MS), ("deliver-after", HOUR_MS))
+    assert jobs.take() == []
+    jobs.restart_leader()
+
+    jobs.source.log.advance_log_start(2)
+    jobs.shared = jobs.open()
+    assert jobs.take() == []
+
+    assert [headers_of(each)["offset"] for each in jobs.letters()] == ["0", "1"]
+
+
+@pytest.mark.parametrize("has_delays", ["true", "false"])
+def test_deleted_jobs_that_were_waiting_are_reported_once(
+    jobs: Jobs, has_delays: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    jobs.group_settings["share.delivery.delay.enable"] = has_delays
+    jobs.write(None, None, None, None)
+    jobs.answer(ACCEPT, *jobs.take(records=1, is_strict=True))
+
+    jobs.source.log.advance_log_start(3)
+
+    assert jobs.take() == [3]
+    assert caplog.text.count("has lost up to 2 records: the topic deleted them before they were finished") == 1
+
+
 def write_with_unreadable_delay(jobs: Jobs) -> None:
     now_ms = jobs.clock.now_ms()
     delays = [b"0", b"tomorrow", b"0"]
