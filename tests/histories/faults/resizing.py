@@ -22,3 +22,21 @@ class Resizing(Feature):
                     node.processes = count
                     node.start()
                 await run.wait_for_progress()
+
+    async def finish(self) -> None:
+        await self.run.until_none("process stays", self._staying)
+
+    async def _staying(self) -> object:
+        """The directories of processes that are no longer wanted.
+
+        A replica that moved while its process was down is set aside, and keeps that process from leaving. The log asks
+        the operator to move it elsewhere."""
+        staying = []
+        for node in self.run.cluster.nodes:
+            for index in range(node.processes, PROCESSES_MAX):
+                directory = node.data_directory / "processes" / str(index)
+                for stray in directory.glob("*-stray"):
+                    stray.rename(node.directory / f"{index}-{stray.name}")
+                if directory.exists():
+                    staying.append(directory)
+        return staying
