@@ -45,7 +45,7 @@ from millstream.protocol.records import Header, Record
 HEADER_PREFIX = "__dlq.errors."
 # Of a record that is back in its topic: how often that happened, and its last dead letter.
 COUNT_HEADER, FROM_HEADER = "redrive-count", "redrive-from"
-DELAY_HEADERS = ("deliver-after", "deliver-at")
+DELAY_HEADERS = ("deliver-after", "deliver-at", "retry_topic-backoff-timestamp")
 NO_COPY = "the record was deleted, and its dead letter has no copy"
 # How many letters are given back in one write. They all go to the same partition.
 LETTERS_AT_ONCE = 200
