@@ -30,6 +30,9 @@ logger = logging.getLogger(__name__)
 NOTHING = Fetched()
 # Partitions that a waiting request reads in one event-loop iteration.
 PARTITIONS_AT_ONCE = 50
+# The longest wait of a member that holds as many records as it may. franz-go fetches ahead, and cannot acknowledge
+# them before it has the response.
+FULL_MEMBER_WAIT_MS = 50
 
 
 class FetchSender(Sender, Protocol):
@@ -80,6 +83,8 @@ class FetchCall:
             await asyncio.wait(loading, timeout=max_wait_ms / 1000)
         await self._slices.run(self._read(opened))
         left_ms = wait_until_ms - self._clock.monotonic_ms()
+        if self._records_asked > 0 and not self._limits.records:
+            left_ms = min(left_ms, FULL_MEMBER_WAIT_MS)
         if self._has_news or left_ms <= 0 or self._session.has_ended:
             return await self._slices.run(self.response())
         return WaitingFetch(

@@ -12,11 +12,14 @@ import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
+from support.share_groups.wire import Member
 
 import millstream
 from millstream.broker.cli.app import run
 from millstream.broker.cli.options import connected
 from millstream.broker.client.share_groups import share_offsets
+from millstream.broker.share_partitions.record_locks import ACCEPT
+from millstream.protocol.errors import ErrorCode
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "queues.md"
 DEADLINE_S = 60
@@ -96,6 +99,18 @@ def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: mills
 
     assert max(map(len, polls)) == 4
     assert sorted(value for poll in polls for value in poll) == sorted(job["value"] for job in jobs)
+
+
+def test_fetch_of_a_member_at_its_limit_does_not_delay_its_acknowledgement(cluster: millstream.Cluster) -> None:
+    cluster.produce("ahead", [b"a", b"b"])
+    configure_group(cluster.bootstrap, "ahead", share_member_max_record_locks="1")
+    assert run(["groups", "reset-offsets", "ahead", "--share", "-t", "ahead", "--to-earliest", "--execute"]) == 0
+    with Member(cluster.bootstrap, "ahead", "m1", "ahead") as member:
+        assert member.take(max_wait_ms=HOUR_MS) == [(0, 0, 1, 0)]
+
+        assert member.take(max_wait_ms=HOUR_MS) == []
+
+        assert member.acknowledge(0, 0, ACCEPT) is ErrorCode.NONE
 
 
 def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -> None:
