@@ -38,20 +38,20 @@ class ClientProcess:
         )
         self._received = b""
 
-    def ask(self, operation: str, **arguments: Any) -> Any:
+    def ask(self, operation: str, *, response_timeout_s: float = RESPONSE_TIMEOUT_S, **arguments: Any) -> Any:
         line = json.dumps({"operation": operation, **arguments})
         assert self._process.stdin is not None
         self._process.stdin.write(line.encode() + b"\n")
         self._process.stdin.flush()
-        response = json.loads(self._read_line(operation))
+        response = json.loads(self._read_line(operation, response_timeout_s))
         if "error" in response:
             raise Refused(response["error"], response.get("message", ""))
         return response["result"]
 
-    def _read_line(self, operation: str) -> bytes:
+    def _read_line(self, operation: str, timeout_s: float) -> bytes:
         """If the client hangs or has ended, the test fails with its log."""
         assert self._process.stdout is not None
-        deadline = time.monotonic() + RESPONSE_TIMEOUT_S
+        deadline = time.monotonic() + timeout_s
         while b"\n" not in self._received:
             readable, _, _ = select.select([self._process.stdout], [], [], max(0.0, deadline - time.monotonic()))
             chunk = self._process.stdout.read1(1 << 20) if readable else b""  # type: ignore[attr-defined]

@@ -22,6 +22,7 @@ type command struct {
 	Timestamp   int64
 	At          any
 	Count       int
+	Workers     int
 	Codec       string
 	Acks        *int
 	Idempotent  bool
@@ -63,6 +64,7 @@ func operations() map[string]operation {
 		"assignments":         assignments,
 		"leave":               leave,
 		"share":               share,
+		"work":                work,
 		"committed":           committed,
 		"create topic":        createTopic,
 		"topics":              topics,

@@ -3,11 +3,56 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
+
+// work runs `count` jobs, whose values are a number and a duration in ms. It returns the jobs of each worker.
+func work(cmd command) (any, error) {
+	byWorker, failures := make([][]string, cmd.Workers), make([]error, cmd.Workers)
+	var done atomic.Int64
+	var workers sync.WaitGroup
+	for index := range byWorker {
+		workers.Add(1)
+		go func() {
+			defer workers.Done()
+			byWorker[index], failures[index] = runJobs(cmd, &done)
+		}()
+	}
+	workers.Wait()
+	return byWorker, errors.Join(failures...)
+}
+
+// runJobs ends after `count` runs of all workers, or when this worker has had no job for a long time.
+func runJobs(cmd command, done *atomic.Int64) ([]string, error) {
+	client, err := connect(cmd, kgo.ShareGroup(cmd.Group), kgo.ConsumeTopics(cmd.Topic))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	ran, last := []string{}, time.Now()
+	for done.Load() < int64(cmd.Count) && time.Since(last) < timeout {
+		polling, stop := context.WithTimeout(context.Background(), 500*time.Millisecond)
+		fetches := client.PollFetches(polling)
+		stop()
+		for _, record := range fetches.Records() {
+			var number, ms int
+			if _, err := fmt.Sscan(string(record.Value), &number, &ms); err != nil {
+				return nil, err
+			}
+			time.Sleep(time.Duration(ms) * time.Millisecond)
+			ran, last = append(ran, string(record.Value)), time.Now()
+			done.Add(1)
+			record.Ack(kgo.AckAccept)
+		}
+	}
+	return ran, nil
+}
 
 // share accepts `count` records at their second delivery. It returns the number of deliveries of each value.
 func share(cmd command) (any, error) {
