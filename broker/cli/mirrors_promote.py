@@ -138,14 +138,16 @@ def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
     First stop the producers at the source. Each record is appended once, also if you run this again.
     """
     command, appended = ChangeTopics(name, "copy-late", topics), 0
+    messages: set[str] = set()
     while True:
         outcome = send_command(client, command, Outcome)
         appended += outcome.appended
+        messages.update(outcome.messages)
         if not outcome.has_more:
             break
     say(f"Appended {counted(appended, 'record')}.")
     left = compare_with_source(client, ChangeTopics(name, "compare", topics))
-    for message in [*outcome.refusals, *left.messages, *left.refusals]:
+    for message in [*sorted(messages), *outcome.refusals, *left.messages, *left.refusals]:
         say(message)
     if outcome.refusals or left.refusals:
         end_with_differences("the source still has records that this cluster lacks")

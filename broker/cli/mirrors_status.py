@@ -85,7 +85,7 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
     found.topics = [topic for topic in found.topics if matches(topic.name)]
     doubts = _add_late_records(client, found, topics)
     if as_json:
-        show_json(msgspec.to_builtins(found))
+        show_json(msgspec.to_builtins(found) | ({"unchecked": doubts} if doubts else {}))
         return
     direction = "to" if found.settings.get("mirror.direction") == "out" else "from"
     show(f"{name} copies {direction} {found.bootstrap_servers} (cluster {found.source_cluster_id or 'unknown'}).")

@@ -81,7 +81,7 @@ def verify(
     if as_json:
         show_json(msgspec.to_builtins(report))
     else:
-        _show(report)
+        _show(report, "both sides" if sample is None else "the samples")
     if report.differences:
         end_with_differences(f"the clusters have {counted(len(report.differences), 'difference')}")
     if report.unchecked:
@@ -143,7 +143,7 @@ def _copied_from(status: MirrorStatus, settings: MirrorSettings) -> set[str]:
     return {settings.source_name(topic.name) for topic in status.topics if is_incoming}
 
 
-def _show(report: Report) -> None:
+def _show(report: Report, what: str) -> None:
     for title, remarks in (
         ("Differs", report.differences),
         ("Differs on purpose", report.excluded),
@@ -151,5 +151,6 @@ def _show(report: Report) -> None:
     ):
         show(*(f"{title}: {each.kind} {each.name}: {each.why}." for each in remarks))
     compared = f"{counted(report.records, 'record')} in {counted(report.partitions, 'partition')}"
-    verdict = "" if report.differences or report.unchecked else " Both sides are equal."
+    equal = f"Apart from that, {what}" if report.excluded else what.capitalize()
+    verdict = "" if report.differences or report.unchecked else f" {equal} are equal."
     show(f"Compared {compared}, and the offsets of {counted(report.groups, 'group')}.{verdict}")

@@ -233,6 +233,17 @@ class Client:
         led = {(one.name, each.partition_index) for one in topics for each in one.partitions if each.leader_id >= 0}
         return [one for one in wanted if one in led]
 
+    def unreachable(self, led: Iterable[TopicPartition]) -> dict[TopicPartition, str]:
+        """Those of a result of `with_leader` whose leader accepts no connection, and why. Each leader is tried once."""
+        leaders = {one: self._brokers.get(self._leaders.get(one, -1)) for one in led}
+        problems = {}
+        for address in filter(None, set(leaders.values())):
+            try:
+                self._connect(address)
+            except Unreachable as error:
+                problems[address] = str(error)
+        return {one: problems[address] for one, address in leaders.items() if address in problems}
+
     # --- connections -----------------------------------------------------------------------------------
 
     def disconnect(self) -> None:

@@ -19,6 +19,7 @@ from millstream.broker.client.consumer import (
     consume,
     fetch_batch,
 )
+from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.protocol import KafkaError
 from millstream.protocol.records import Buffer, Record, is_legacy, read_batch_header, read_message_set, read_records
@@ -74,6 +75,28 @@ class Log:
 def has_same_content(one: Record, other: Record) -> bool:
     """Whether two records differ in nothing but their offsets."""
     return (one.key, one.value, one.timestamp, one.headers) == (other.key, other.value, other.timestamp, other.headers)
+
+
+class ProducedCopies:
+    """Compares records with those that a producer has written to `log`, which can have replaced their timestamps."""
+
+    def __init__(self, log: Log) -> None:
+        self._log = log
+        # None until two records have differed in nothing but their timestamps.
+        self.has_append_time: bool | None = None
+
+    def match(self, record: Record, copy: Record) -> bool:
+        """Raises ClientError or KafkaError."""
+        if (record.key, record.value, record.headers) != (copy.key, copy.value, copy.headers):
+            return False
+        if record.timestamp != copy.timestamp and self.has_append_time is None:
+            data = fetch_batch(self._log.client, self._log.partition, copy.offset)
+            check(data.error_code, None, about=str(self._log))
+            batch = data.records or b""
+            self.has_append_time = (
+                bool(batch) and not is_legacy(batch, 0) and read_batch_header(batch).is_log_append_time
+            )
+        return record.timestamp == copy.timestamp or bool(self.has_append_time)
 
 
 def end_alike(one: Log, other: Log, end: int) -> bool:

@@ -104,6 +104,8 @@ class TransactionalProducer:
             # The transaction could not end before each of its partitions has a leader.
             for one in new.difference(self._client.with_leader(new)):
                 written.refuse(one, ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader, or does not exist")
+            for one, why in self._client.unreachable(new - written.refused.keys()).items():
+                written.refuse(one, ErrorCode.NETWORK_EXCEPTION, why)
             self._client.retry(lambda: self._add(new, written), interval_s=RETRY_S)
         encoded = {
             one: encode(self._producer_id, self._producer_epoch, self._sequences.get(one, 0))

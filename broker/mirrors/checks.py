@@ -75,6 +75,12 @@ class Checks:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no matching copy of {name} is promoted, so no record is late")
         return await self._on_both(lambda *both: LateRecords(self._settings, ends, *both).append(name, APPENDING_S_MAX))
 
+    def is_sent_back(self, matches: Callable[[str], bool]) -> bool:
+        """Whether a mirror of this cluster writes to the source of one of these promoted copies."""
+        image = self._services.metadata.image
+        sent = sent_to(image, self._mirror.source_cluster_id)
+        return any(self._settings.source_name(name) in sent for name, _ in promoted(image, self._mirror.name, matches))
+
     async def _on_both(self, work: Callable[[Client, Client], T]) -> T:
         def call(other: Client) -> T:
             require_same_cluster(self._mirror, read_metadata(other, self._settings, []))

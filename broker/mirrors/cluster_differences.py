@@ -1,4 +1,4 @@
-"""Names what belongs to a whole cluster, and is never copied: settings of brokers, quotas and users.
+"""Names what belongs to a whole cluster, and is never copied: settings of brokers, quotas, users and replicas.
 
 They would change what the other clients of the copy's cluster get. Passwords cannot even be read.
 """
@@ -6,13 +6,14 @@ They would change what the other clients of the copy's cluster get. Passwords ca
 from __future__ import annotations
 
 import re
+from collections.abc import Collection
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import check
-from millstream.broker.mirrors.remarks import Skip, name_first
+from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.mirrors.setting_rules import Configs, Difference, differences
-from millstream.broker.mirrors.settings import CLIENT_ID
+from millstream.broker.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.quotas import DescribeClientQuotasRequest, DescribeClientQuotasResponse
@@ -46,6 +47,26 @@ def name_cluster_differences(skip: Skip, source: Client, target: Client) -> None
             unread.setdefault(error.code.name, []).append(what)
     for code, names in unread.items():
         skip(UNREAD, f"({', '.join(names)})", f"they cannot be compared ({code})")
+
+
+def name_fewer_replicas(
+    settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
+) -> None:
+    """`topics` are names at the source. Raises ClientError."""
+    if not topics:
+        return
+    theirs, ours = _replicas(source, sorted(topics)), _replicas(target, sorted(map(settings.copy_name, topics)))
+    remarks = Remarks()
+    for name, count in sorted(theirs.items()):
+        if (copied := ours.get(settings.copy_name(name), count)) < count:
+            remarks.add("replication", "factor", name, f"it is {count} at the source, and {copied} at the copy")
+    remarks.report(skip)
+
+
+def _replicas(client: Client, names: list[str]) -> dict[str, int]:
+    """A partition that is being moved has more than the others."""
+    topics = client.retry(lambda: client.metadata(names)).topics
+    return {one.name or "": min(len(each.replica_nodes) for each in one.partitions) for one in topics if one.partitions}
 
 
 def _brokers(skip: Skip, source: Client, target: Client) -> None:

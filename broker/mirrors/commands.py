@@ -274,6 +274,7 @@ def _link(mirrors: Mirrors, name: str) -> Link:
 
 # After `promote`: did the source get more records in the meantime?
 COMPARE, COMPARE_BRIEFLY, COPY_LATE = "compare", "compare-briefly", "copy-late"
+SENT_BACK = "A mirror sends the records of this cluster to the source, which will then have the late ones twice."
 _TARGETS = {
     "pause": MirrorState.PAUSED,
     "resume": MirrorState.MIRRORING,
@@ -302,7 +303,8 @@ async def _after_promotion(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     checks, matches = _checks(mirrors, command.name), matcher(command.topics, "")
     if command.action == COPY_LATE:
         appended, refusals, has_more = await checks.append_late_records(matches)
-        return Outcome(refusals=refusals, appended=appended, has_more=has_more)
+        messages = [SENT_BACK] if appended and checks.is_sent_back(matches) else []
+        return Outcome(messages=messages, refusals=refusals, appended=appended, has_more=has_more)
     late, doubts = await checks.late_records(matches, BRIEFLY_S if command.action == COMPARE_BRIEFLY else None)
     return Outcome(messages=list(map(_doubt, doubts)), refusals=list(map(_sentence, late)), late=late)
 

@@ -81,13 +81,14 @@ def without_source(mirror: str, error: KafkaError) -> KafkaError:
 
 def not_sent(topics: Sequence[TopicStatus], ends: Mapping[TopicPartition, int]) -> list[str]:
     """What the target of an outgoing mirror lacks. `ends` has all partitions that it must get."""
-    sent = {(topic.name, each.partition): each.end_offset for topic in topics for each in topic.partitions}
+    sent = {(topic.name, each.partition): each for topic in topics for each in topic.partitions}
     found = []
     for one, end in sorted(ends.items()):
         if one not in sent:
             found.append("{}-{} is not copied yet".format(*one))
-        elif end > sent[one]:
-            found.append("{}-{}: {} records are not copied yet".format(*one, end - sent[one]))
+        elif (missing := end - sent[one].end_offset) > 0:
+            why = f": {sent[one].reason}" if sent[one].reason else ""
+            found.append("{}-{}: {} records are not copied yet{}".format(*one, missing, why))
     return found
 
 

@@ -117,7 +117,8 @@ class GroupCopier:
         """The offsets that move the group forward, but not beyond the end of what is copied. For partitions of the
         target."""
         if new := [one for one in offsets if one not in self._ends]:
-            ends = list_offsets(target, target.with_leader(new), LATEST)
+            led = target.with_leader(new)
+            ends = list_offsets(target, set(led).difference(target.unreachable(led)), LATEST)
             self._ends.update((one, ends[one].offset if one in ends else None) for one in new)
         changes = {}
         for one, offset in offsets.items():

@@ -23,6 +23,7 @@ from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume, fetch_batch, fetch_once
+from millstream.broker.client.errors import check
 from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
@@ -30,7 +31,10 @@ from millstream.broker.metadata_log import uuid_text
 from millstream.broker.mirrors.outgoing_offsets import Key
 from millstream.broker.mirrors.outgoing_records import batches_of
 from millstream.broker.mirrors.outgoing_topics import BATCH_LIMIT, partition_counts, prepare_topic
+from millstream.broker.mirrors.remarks import name_first
 from millstream.broker.mirrors.settings import MirrorSettings
+from millstream.protocol import ErrorCode
+from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import BatchHeader, Record
 
 PROGRESS_TOPIC = "__mirror_late_records"
@@ -130,13 +134,15 @@ class LateRecords:
     def _tails(self) -> Iterator[Tail]:
         settings, source = self._settings, self._source
         names = sorted({settings.source_name(topic) for topic, _ in self._ends})
-        partitions = [
-            (name, index) for name, count in partition_counts(source, names).items() for index in range(count)
-        ]
+        counts = partition_counts(source, names)
+        if hidden := [name for name in names if name not in counts]:
+            why = "the source has deleted the topic, or the login may not see it any more"
+            self.doubts.append(Skipped(LATE, f"of {name_first(hidden)}", why))
+        partitions = [(name, index) for name, count in counts.items() for index in range(count)]
         led = source.with_leader(partitions)
         for one in sorted(set(partitions).difference(led)):
             self._doubt(Log(source, one), "the partition has no leader at the source")
-        stable, ends = end_offsets(source, led, read_committed=True), end_offsets(source, led)
+        ends, stable = end_offsets(source, led), end_offsets(source, led, read_committed=True)
         firsts, progress = first_offsets(source, led), self._progress()
         for one in led:
             log, copy = Log(source, one), (settings.copy_name(one[0]), one[1])
@@ -147,6 +153,9 @@ class LateRecords:
                 self._doubt(log, "a transaction is open at the source. If it commits, the copy lacks its records")
             if ends[one] <= promoted_end:
                 continue  # each end of a transaction takes an offset
+            if promoted_end and not self._own.with_leader([copy]):
+                self._doubt(log, "the copy has no leader")
+                continue
             aborted, done = self._aborted(copy), progress.get(self._key(copy), 0)
             start = max(done, min(aborted.values(), default=promoted_end))
             if firsts[one] > max(done, promoted_end) and not self._own_producers:
@@ -196,12 +205,15 @@ class LateRecords:
     def _aborted(self, copy: TopicPartition) -> dict[int, int]:
         """The markers of the promotion begin at the end of what was copied."""
         end = self._ends.get(copy, 0)
-        if not end or not self._own.with_leader([copy]):
-            return {}
-        data = self._own.retry(lambda: fetch_batch(self._own, copy, end, read_committed=True))
-        return {
-            each.producer_id: each.first_offset for each in data.aborted_transactions or () if each.first_offset < end
-        }
+
+        def read() -> PartitionData:
+            data = fetch_batch(self._own, copy, end, read_committed=True)
+            if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:  # they have expired
+                check(data.error_code, None, about="{}-{}".format(*copy))
+            return data
+
+        found = self._own.retry(read).aborted_transactions if end else None
+        return {each.producer_id: each.first_offset for each in found or () if each.first_offset < end}
 
     @cached_property
     def _topic_ids(self) -> dict[str, bytes]:

@@ -100,16 +100,19 @@ class Outgoing:
             state = MirrorState.FAILED.name
         elif refusal is not None or time.monotonic() - sent.advanced_s > self._settings.stalled_s(self._problem):
             state = STALLED
+        reason = "" if refusal is None else refusal.why
+        if not reason and sent.end <= sent.position < sent.high_watermark:
+            reason = f"a transaction is open here. The records from offset {sent.end} on follow when it has ended"
         return PartitionStatus(
             index,
             state,
             node_id=self._services.node_id,
             end_offset=sent.position,
-            source_end_offset=sent.end,
-            lag=None if sent.end < 0 else max(0, sent.end - sent.position),
+            source_end_offset=sent.high_watermark,
+            lag=None if sent.end < 0 else max(0, sent.high_watermark - sent.position),
             behind_ms=self._behind_ms(sent, is_healthy=state == MirrorState.MIRRORING.name),
             lost_records=sent.offsets.lost_records + sent.lost,
-            reason="" if refusal is None else refusal.why,
+            reason=reason,
         )
 
     def _behind_ms(self, sent: SentPartition, *, is_healthy: bool) -> int | None:
@@ -190,7 +193,8 @@ async def sync_now(
                 for (topic, topic_id, index), offsets in read_table(target, name).items()
                 if topic in image.topics_by_name and uuid_text(image.topics_by_name[topic].topic_id) == topic_id
             }
-            ends = list_offsets(own, partitions, LATEST, read_committed=True)
+            # Not the last stable offsets: acknowledged records can wait behind an open transaction.
+            ends = list_offsets(own, partitions, LATEST)
             send_schemas(name, settings, image, own, skip)
             copy_topic_settings(
                 settings, describe_topics_configs(own, sorted({one[0] for one in partitions})), skip, target

@@ -19,7 +19,7 @@ from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorState, TopicImage, is_internal
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.mirrors.acl_rules import name_missing_acls
-from millstream.broker.mirrors.cluster_differences import name_cluster_differences
+from millstream.broker.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.mirrors.outgoing_groups import copy_groups
 from millstream.broker.mirrors.outgoing_offsets import Entry, PartitionOffsets, read_table
 from millstream.broker.mirrors.outgoing_records import BATCH_BYTES_MAX, Run
@@ -199,7 +199,8 @@ class OutgoingCopy:
             self._has_left_out |= one not in self.partitions
             if one in self.partitions and one in self._former:
                 sent, former = self.partitions[one], self._former[one]
-                sent.complete_s, sent.advanced_s, sent.end = former.complete_s, former.advanced_s, former.end
+                sent.complete_s, sent.advanced_s = former.complete_s, former.advanced_s
+                sent.end, sent.high_watermark = former.end, former.high_watermark
 
     def _copied_end(self, topic: TopicImage, index: int) -> int:
         """Up to which offset a mirror has copied the partition from the target. Negative if none says so."""
@@ -216,10 +217,13 @@ class OutgoingCopy:
         """Those that are not copied yet, and have a leader on both sides. Others would delay all until a timeout."""
         new = [one for one in partitions if one not in self.partitions]
         there, image = set(self._target.with_leader(map(self._at_target, new))), self._image()
+        unreachable = self._target.unreachable(there)
+        there -= unreachable.keys()
         led = [one for one in new if self._at_target(one) in there and _is_led(image, one)]
         for one in sorted(set(new).difference(led)):
             self._has_left_out = True
-            skip("partition", "{}-{}".format(*one), "it has no leader on one side. It is copied later")
+            why = unreachable.get(self._at_target(one), "it has no leader on one side")
+            skip("partition", "{}-{}".format(*one), f"{why}. It is copied later")
         return led
 
     def _copy_groups(self, skip: Skip) -> None:
@@ -239,6 +243,7 @@ def copy_all_but_topics(
     except KafkaError as error:
         skip("group offsets", "all", str(error))
     name_missing_acls(settings, skip, own, target)
+    name_fewer_replicas(settings, {topic for topic, _ in table}, skip, own, target)
     name_cluster_differences(skip, own, target)
 
 

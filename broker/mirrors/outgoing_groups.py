@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from itertools import islice, zip_longest
 
 from millstream.broker.client.client import Client, TopicPartition
-from millstream.broker.client.comparing import Log, has_same_content
+from millstream.broker.client.comparing import Log, ProducedCopies
 from millstream.broker.mirrors.group_offsets import GroupCopier
 from millstream.broker.mirrors.group_settings import copy_group_settings
 from millstream.broker.mirrors.outgoing_offsets import PartitionOffsets
@@ -59,11 +59,11 @@ class Translator:
 def _follow(here: Log, start: int, offset: int, there: Log, translated: int, end: int) -> tuple[int, bool]:
     """Read both sides in step, from `start` and `translated` on. Returns how far they are equal at the target, and
     whether that is up to `offset` here."""
-    copies = islice(there.records(translated, end), COMPARED_MAX)
+    copies, produced = islice(there.records(translated, end), COMPARED_MAX), ProducedCopies(there)
     for record, copy in zip_longest(here.records(start, offset), copies):
         if record is None:
             break
-        if copy is None or not has_same_content(record, copy):
+        if copy is None or not produced.match(record, copy):
             return translated, False
         translated = copy.offset + 1
     return translated, True

@@ -11,8 +11,8 @@ that is created again begins again. `epoch` is the leader epoch here up to which
 that of the last batch. They show whether this cluster has lost records that were copied. `"lost": 50` means that 50
 offsets before these records were deleted here before they were copied.
 
-A partition has up to about RUNS_MAX entries. Then half of the older ones are removed. For an offset between two
-entries, the records of both sides are compared (`outgoing_groups.py`).
+A partition has up to about RUNS_MAX entries. Then those older ones are removed that leave the smallest gaps. For an
+offset between two entries, the records of both sides are compared (`outgoing_groups.py`).
 """
 
 from __future__ import annotations
@@ -117,12 +117,17 @@ class PartitionOffsets:
             entries.append((self._encoded_key(run), msgspec.json.encode(value)))
             lost = 0
         if len(self._runs) > RUNS_MAX:
-            # The first one says where the copy begins.
-            older = self._runs[1 : len(self._runs) // 2 : 2]
-            removed = {run for run in older if run.source not in self._lost}
+            removed = self._least_needed()
             self._runs = [run for run in self._runs if run not in removed]
             entries += [(self._encoded_key(run), None) for run in removed]
         return entries
+
+    def _least_needed(self) -> set[Run]:
+        """The first entry stays, because it says where the copy begins. So does the newer half."""
+        runs = self._runs
+        older = [index for index in range(1, len(runs) // 2, 2) if runs[index].source not in self._lost]
+        older.sort(key=lambda index: runs[index + 1].source - runs[index - 1].source)
+        return {runs[index] for index in older[: RUNS_MAX // 8]}
 
     def clear(self) -> list[Entry]:
         """The topic at the target was deleted. Returns what must be written."""

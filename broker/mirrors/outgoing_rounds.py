@@ -20,6 +20,7 @@ from typing import NoReturn
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
+from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import TABLE_TOPIC
 from millstream.broker.client.offsets import EARLIEST, list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused, TransactionalProducer, encode_records
@@ -66,6 +67,7 @@ class SentPartition:
     # That of the batch before `position`, until it was compared. -1 afterwards, or if it cannot be compared.
     checksum: int = -1
     end: int = -1
+    high_watermark: int = -1
     # Offsets that were deleted here before they were copied, since the last entry of the table.
     lost: int = 0
     batch_bytes_max: int = BATCH_BYTES_MAX
@@ -176,6 +178,7 @@ class Rounds:
             self._refuse(one, KafkaError(ErrorCode(data.error_code), "this cluster does not send the records"))
         elif data.diverging_epoch.epoch < 0:
             sent.end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
+            sent.high_watermark = data.high_watermark
             try:
                 return committed_batches(data, sent.position, min(sent.batch_bytes_max, self._portion.size_bytes))
             except KafkaError as error:
@@ -250,9 +253,22 @@ class Rounds:
                 )
                 sent.lost = 0
             self.commit_entries(entries)
+        except (ClientError, KafkaError) as error:
+            self._put_back_large(batches, error, time.monotonic() - began_s)
+            raise
         finally:
             self._portion.took(size_bytes, time.monotonic() - began_s)
         return written
+
+    def _put_back_large(
+        self, batches: Mapping[TopicPartition, list[CopiedBatch]], error: Exception, took_s: float
+    ) -> None:
+        """A record above the size of a round can be too large for the line. It must not come first again and again."""
+        for one, (first, *_) in batches.items():
+            is_refused = one in self._refusals and self._refusals[one].retry_at_s > time.monotonic()
+            if first.size_bytes > self._portion.size_bytes and not is_refused:
+                why = f"a record of {first.size_bytes} bytes was not written: {error}"
+                self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
 
     def _write(
         self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, CopiedBatch]
@@ -317,7 +333,8 @@ class Rounds:
             error.code.retriable and error.code is not ErrorCode.CORRUPT_MESSAGE,
             aborted_after_s is not None,
         )
-        if is_passing and not has_aborted:
+        # An attempt to connect can take seconds, for which all partitions wait.
+        if is_passing and not has_aborted and error.code is not ErrorCode.NETWORK_EXCEPTION:
             first_s, longest_s = FIRST_RETRY_OF_MOVED_S, min(longest_s, RETRY_OF_MOVED_S_MAX)
         pause_s = max(growing_pause_s(failures, first_s, longest_s), aborted_after_s or 0.0)
         self._refusals[partition] = Refusal(str(error), failures, time.monotonic() + pause_s, is_passing, has_aborted)

@@ -37,6 +37,10 @@ FROM_THE_START = (
     "retention.bytes",
     "retention.ms",
 )
+OTHER_RECORDS_ADVICE = (
+    "If they came after a promotion, `millstream mirrors copy-late` appends them here. When nobody needs them there, "
+    "delete the topic there"
+)
 _SETTING_REFUSED = (ErrorCode.INVALID_CONFIG, ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_REQUEST)
 
 
@@ -173,7 +177,7 @@ def find_starts(
             # Each side has ended the transactions that were open at the promotion, with markers of its own.
             found[one] = last.offset + 1
         else:
-            why = f"it has other records at the target, up to offset {end}. Delete the topic there first"
+            why = f"it has other records at the target, up to offset {end}. {OTHER_RECORDS_ADVICE}"
             skip("partition", str(theirs), why)
     return found
 

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TypeVar
 
 from millstream.broker.client.client import Client
-from millstream.broker.mirrors.cluster_differences import name_cluster_differences
+from millstream.broker.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.mirrors.run import MirrorRun
 from millstream.broker.mirrors.settings import CLIENT_ID
 from millstream.broker.services.own_client import own_client
@@ -34,5 +34,6 @@ async def on_both(run: MirrorRun, work: Callable[[Client, Client], T]) -> T:
 
 async def sync_cluster_settings(run: MirrorRun) -> None:
     """They are only named."""
-    if run.topics():
+    if topics := [run.settings.source_name(run.name_of(topic)) for topic in run.topics()]:
+        await on_both(run, partial(name_fewer_replicas, run.settings, topics, run.skip))
         await on_both(run, partial(name_cluster_differences, run.skip))

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from millstream.broker.client.client import Client, TopicPartition
-from millstream.broker.client.comparing import Log
+from millstream.broker.client.comparing import Log, ProducedCopies, has_same_content
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.group_members import SHARE_PROTOCOL
@@ -26,7 +26,7 @@ from millstream.broker.client.offsets import committed_offsets, end_offsets, fir
 from millstream.broker.client.share_groups import share_positions
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.mirrors.acl_rules import name_missing_acls
-from millstream.broker.mirrors.cluster_differences import UNREAD, name_cluster_differences
+from millstream.broker.mirrors.cluster_differences import UNREAD, name_cluster_differences, name_fewer_replicas
 from millstream.broker.mirrors.group_settings import settings_of_groups
 from millstream.broker.mirrors.late_records import LateRecords
 from millstream.broker.mirrors.outgoing_groups import Translator
@@ -51,7 +51,7 @@ _UNREAD_KINDS = (UNREAD, "acls", "group settings")
 
 @dataclass(slots=True)
 class Report:
-    """`excluded`: differences that the settings of the mirror ask for. `unchecked`: what could not be compared."""
+    """`excluded`: differences that settings of either side ask for. `unchecked`: what could not be compared."""
 
     differences: list[Skipped] = field(default_factory=list)
     excluded: list[Skipped] = field(default_factory=list)
@@ -110,6 +110,8 @@ class Verifier:
         """Settings, groups, permissions and schemas. `registries`: those of source and target."""
         with self._checking("topic settings", "all"):
             self._compare_settings()
+        with self._checking("replicas", "all"):
+            name_fewer_replicas(self._settings, self._topics, self._is_meant, self._source, self._target)
         with self._checking("group settings", "all"):
             found = settings_of_groups(self._settings, self._topics, self._differs, self._source, self._target)
             remarks = Remarks("groups")
@@ -129,6 +131,9 @@ class Verifier:
     def _differs(self, kind: str, name: str, why: str) -> None:
         found = self.report.unchecked if kind in _UNREAD_KINDS else self.report.differences
         found.append(Skipped(kind, name, why))
+
+    def _is_meant(self, kind: str, name: str, why: str) -> None:
+        self.report.excluded.append(Skipped(kind, name, why))
 
     @contextmanager
     def _checking(self, kind: str, name: str) -> Iterator[None]:
@@ -178,10 +183,20 @@ class Verifier:
             end = min(source.end, copy.end, self._promoted.get(copy.log.partition, copy.end))
             offsets = range(source.start if has_all else max(source.start, copy.start), end)
             stretches = [Stretch(offsets, offsets)]
+            if offsets.start > source.start:
+                self._is_meant(RECORDS, str(source.log), f"the copy begins at offset {offsets.start}")
             late_from = self._late.first_aborted(copy.log.partition) if copy.log.partition in self._promoted else None
-        comparison = Comparison(source, copy, self._cleanup(one[0]), late_from)
+        produced = ProducedCopies(copy.log)
+        match = produced.match if self._is_outgoing else has_same_content
+        comparison = Comparison(source, copy, self._cleanup(one[0]), late_from, match)
         for why in comparison.of_all(stretches) if choose is None else comparison.of_sample(choose(stretches)):
             self._differs(RECORDS, str(source.log), why)
+        if comparison.expired:
+            why = f"retention has deleted {comparison.expired} records at the copy, and not yet at the source"
+            self._is_meant(RECORDS, str(source.log), why)
+        if produced.has_append_time:
+            why = "the target replaces their timestamps, because of message.timestamp.type=LogAppendTime"
+            self._is_meant(RECORDS, str(source.log), why)
         self.report.partitions += 1
         self.report.records += comparison.compared
 
@@ -194,6 +209,10 @@ class Verifier:
             elif record := next(copy.log.records(max(copy.start, offsets.target_end), copy.end), None):
                 why = f"only the copy has the records from its offset {record.offset} on"
         elif copy.log.partition[0] in self._promoted_topics:
+            if copy.end < (end := self._promoted.get(copy.log.partition, 0)):
+                self._differs(
+                    RECORDS, str(source.log), f"the copy ends at offset {copy.end}, and was promoted at {end}"
+                )
             return  # `LateRecords` reads the rest
         elif copy.end > source.end:
             why = f"the copy ends at offset {copy.end}, and the source at {source.end}"
@@ -201,6 +220,9 @@ class Verifier:
             why = f"{source.end - end} records are not copied yet"
         if why:
             self._differs(RECORDS, str(source.log), why)
+        elif source.has_open_transaction:
+            why = f"a transaction is open at the source, so nobody can read the offsets from {source.end} on"
+            self.report.unchecked.append(Skipped(RECORDS, str(source.log), why))
 
     def _cleanup(self, topic: str) -> Cleanup:
         theirs, ours = (
@@ -243,7 +265,7 @@ class Verifier:
                 else:
                     remarks.add("setting", each.setting, name, each.text)
         remarks.report(self._differs)
-        excluded.report(lambda *what: self.report.excluded.append(Skipped(*what)))
+        excluded.report(self._is_meant)
         if hidden:
             self.report.unchecked.append(
                 Skipped("topic settings", f"of {name_first(hidden)}", "one side does not show them")
@@ -288,8 +310,9 @@ def _lead_to_same_record(log: Log, lower: int, higher: int) -> bool:
 def _sides(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartition, Side]:
     """Of those that have a leader."""
     led = client.with_leader(partitions)
-    starts, ends = first_offsets(client, led), end_offsets(client, led, read_committed=True)
-    return {one: Side(Log(client, one), starts[one], ends[one]) for one in led}
+    starts, high_watermarks = first_offsets(client, led), end_offsets(client, led)
+    ends = end_offsets(client, led, read_committed=True)
+    return {one: Side(Log(client, one), starts[one], ends[one], ends[one] < high_watermarks[one]) for one in led}
 
 
 def _offsets(client: Client, group: str, topics: Collection[str], *, is_share: bool) -> dict[TopicPartition, int]:

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import math
 import random
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import filterfalse, zip_longest
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import chain, filterfalse, islice, repeat, zip_longest
 from typing import NamedTuple
 
 from millstream.broker.client.comparing import Log, has_same_content
@@ -25,11 +25,14 @@ MISSING = "the copy lacks {count} records, the first at offset {offset} of the s
 EXTRA = "only the copy has {count} records, the first at its offset {offset}"
 OTHER_VALUES = "{count} keys have another newest value, or none. One of them is at offset {offset}"
 
+# A record of the source and its copy.
+_Pair = tuple[Record | None, Record | None]
+
 
 class Stretch(NamedTuple):
     """Offsets of the source and of the copy that must have the same records, in the same order.
 
-    `is_aligned`: they also have the same distances."""
+    `is_aligned`: they also have the same distances. Otherwise, the source can have deleted the first ones."""
 
     source: range
     copy: range
@@ -45,13 +48,14 @@ class Side(NamedTuple):
     log: Log
     start: int
     end: int
+    has_open_transaction: bool
 
 
 def stretches_of(runs: Sequence[Run], start: int) -> list[Stretch]:
     """From the table of an outgoing mirror. The source has deleted the records before `start`."""
     found, source, copy = [], start, runs[0].target if runs else 0
     for run in runs:
-        if start <= source < run.source or (start <= source and copy < run.target):
+        if max(start, source) < run.source or (start <= source and copy < run.target):
             found.append(Stretch(range(source, max(source, run.source)), range(copy, run.target), is_aligned=False))
         source, copy = run.source + run.records, run.target + run.records
         if source > start:
@@ -89,8 +93,18 @@ class Cleanup(NamedTuple):
 class Comparison:
     """All methods raise ClientError or KafkaError. Records from `late_from` on are not missed in the copy."""
 
-    def __init__(self, source: Side, copy: Side, cleanup: Cleanup, late_from: int | None = None) -> None:
+    def __init__(
+        self,
+        source: Side,
+        copy: Side,
+        cleanup: Cleanup,
+        late_from: int | None = None,
+        match: Callable[[Record, Record], bool] = has_same_content,
+    ) -> None:
         self.compared = 0
+        # Records that only the copy has deleted so far.
+        self.expired = 0
+        self._match = match
         self._sides = source, copy
         self._is_compacted, self._expired_before_ms = cleanup
         self._late_from = source.end if late_from is None else late_from
@@ -111,34 +125,56 @@ class Comparison:
 
     def of_sample(self, stretches: Sequence[Stretch]) -> list[str]:
         for stretch in stretches:
-            source, copy = (
-                _Cursor(side, offsets.start, offsets.stop).until(offsets.stop)
-                for side, offsets in zip(self._sides, stretch[:2], strict=True)
-            )
-            self._compare(stretch, source, copy)
+            self._compare(stretch, *self._read(stretch))
         return self._sentences()
 
     def _compare(self, stretch: Stretch, source: Iterator[Record], copy: Iterator[Record]) -> None:
-        shift = stretch.copy.start - stretch.source.start
-        deleted = self._sides[1].start
-        if stretch.copy.start < deleted and stretch.is_aligned:
-            source = (each for each in source if each.offset + shift >= deleted or not self._is_expired(each))
-        elif stretch.copy.start < deleted:
-            source, copy = (filterfalse(self._is_expired, records) for records in (source, copy))
-        for ours, theirs in _by_offset(source, copy, shift) if stretch.is_aligned else zip_longest(source, copy):
+        for ours, theirs in self._paired(stretch, source, copy):
             if theirs is None and ours is not None and ours.offset >= self._late_from:
                 continue
             self.compared += ours is not None
             if self._is_compacted:
                 self._note_newest(ours, theirs)
             if ours is not None and theirs is not None:
-                if not has_same_content(ours, theirs) and (stretch.is_aligned or not self._is_compacted):
+                if (stretch.is_aligned or not self._is_compacted) and not self._match(ours, theirs):
                     self._add(CHANGED, ours.offset)
             elif not self._is_compacted and (only := ours or theirs) is not None:
                 self._add(MISSING if theirs is None else EXTRA, only.offset)
+        if stretch.source.start < self._sides[0].start:
+            # The copy can still have keys that retention has deleted at the source.
+            for key in self._newest[1].keys() - self._newest[0].keys():
+                del self._newest[1][key]
+
+    def _paired(self, stretch: Stretch, source: Iterator[Record], copy: Iterator[Record]) -> Iterator[_Pair]:
+        """Without the records that the source has deleted, and those that the copy may have deleted."""
+        shift, deleted = stretch.copy.start - stretch.source.start, self._sides[1].start
+        if stretch.is_aligned:
+            if stretch.copy.start < deleted:
+                source = (each for each in source if each.offset + shift >= deleted or not self._may_lack(each))
+            return _by_offset(source, copy, shift)
+        copy_is_cut, source_is_cut = stretch.copy.start < deleted, stretch.source.start < self._sides[0].start
+        if self._is_compacted and copy_is_cut:
+            return zip_longest(filterfalse(self._is_expired, source), filterfalse(self._is_expired, copy))
+        if self._is_compacted or not (copy_is_cut or source_is_cut):
+            return zip_longest(source, copy)
+        # Only the ends of both sides are known to belong together.
+        ours, theirs = (sum(1 for _ in records) for records in self._read(stretch))
+        if theirs > ours and source_is_cut:
+            copy = islice(copy, theirs - ours, None)
+        lacking = islice(source, max(0, ours - theirs) if copy_is_cut else 0)
+        return chain(zip(filterfalse(self._may_lack, lacking), repeat(None)), zip_longest(source, copy))
+
+    def _read(self, stretch: Stretch) -> Iterator[Iterator[Record]]:
+        for side, offsets in zip(self._sides, stretch[:2], strict=True):
+            yield _Cursor(side, offsets.start, offsets.stop).until(offsets.stop)
 
     def _is_expired(self, record: Record) -> bool:
         return record.timestamp < self._expired_before_ms
+
+    def _may_lack(self, record: Record) -> bool:
+        """Counts the record if the copy may."""
+        self.expired += (is_expired := self._is_expired(record))
+        return is_expired
 
     def _note_newest(self, *records: Record | None) -> None:
         for newest, record in zip(self._newest, records, strict=True):
@@ -181,9 +217,7 @@ class _Cursor:
             yield record
 
 
-def _by_offset(
-    source: Iterable[Record], copy: Iterator[Record], shift: int
-) -> Iterator[tuple[Record | None, Record | None]]:
+def _by_offset(source: Iterable[Record], copy: Iterator[Record], shift: int) -> Iterator[_Pair]:
     """Pairs the records whose offsets differ by `shift`."""
     theirs = next(copy, None)
     for ours in source:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -63,6 +65,15 @@ def test_group_far_behind_never_misses_a_record_when_entries_were_removed() -> N
             assert translated <= run.target + 1
         assert found.translate(runs[-10].source + 1) == runs[-10].target + 1
         assert found.translate(0) == runs[0].target
+
+
+def test_old_entries_stay_spread_over_the_whole_partition() -> None:
+    runs, table = runs_of([(1, 2, 3)] * (20 * RUNS_MAX)), PartitionOffsets(KEY, {})
+    for run in runs:
+        table.add([run], lost=0)
+
+    assert len(table.runs) <= RUNS_MAX
+    assert max(after.source - before.source for before, after in pairwise(table.runs)) < table.next_offset / 100
 
 
 def test_lost_offsets_are_counted_after_a_restart() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import socket
 import threading
 
 import pytest
@@ -18,6 +19,7 @@ from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
+from millstream.protocol.messages.metadata import MetadataResponseBroker
 from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
@@ -213,6 +215,60 @@ def test_partitions_whose_errors_end_the_transaction_do_not_stop_others(mirror, 
     until(lambda: [values(other.direct, broken, index) for index in range(4)] == [[b"x"]] * 4)
 
 
+@pytest.mark.parametrize("has_begun", [False, True], ids=["at once", "later"])
+def test_leader_that_cannot_be_reached_does_not_stop_others(has_begun, here, other, capfd):
+    mirror = Commands(f"far-{has_begun}", here, capfd)
+    far = f"{mirror.name}-far"
+
+    def move_away(_, ask):
+        response = ask()
+        response.brokers.append(MetadataResponseBroker(node_id=99, host="127.0.0.1", port=closed.getsockname()[1]))
+        for each in [each for topic in response.topics if topic.name == far for each in topic.partitions]:
+            each.leader_id = 99
+        return response
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        for topic in (mirror.name, far):
+            create_topic(here, topic)
+        if not has_begun:
+            other.changes[ApiKey.METADATA] = move_away
+        mirror.create("--to", other.bootstrap)
+        if has_begun:
+            until(lambda: len(mirror.states()) == 2)
+            other.changes[ApiKey.METADATA] = move_away
+        for topic in (far, mirror.name):
+            write(here, topic, numbers(0, 10))
+
+        until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+        until(lambda: f"127.0.0.1:{closed.getsockname()[1]}" in mirror.run("status")[1])
+        assert mirror.states().get(f"{far}-0") != "MIRRORING"
+        other.changes.clear()
+    until(lambda: values(other.direct, far) == numbers(0, 10))
+    assert not mirror.run("delete")[0]
+
+
+def test_record_that_is_too_large_for_the_line_does_not_stop_others(mirror, here, other):
+    large, small, is_fast = f"{mirror.name}-a", f"{mirror.name}-b", threading.Event()
+
+    def delay(request, ask):
+        if any(topic.name == large for topic in request.topic_data) and not is_fast.is_set():
+            is_fast.wait()
+            raise ConnectionResetError
+        return ask()
+
+    other.changes[ApiKey.PRODUCE] = delay
+    video = os.urandom(500_000)
+    write(here, large, [video])
+    write(here, small, numbers(0, 10))
+    mirror.create("--to", other.bootstrap, "--set", "request.timeout.ms=2000")
+
+    until(lambda: values(other.direct, small) == numbers(0, 10))
+    assert mirror.states()[f"{large}-0"] == "STALLED"
+    is_fast.set()
+    until(lambda: values(other.direct, large) == [video])
+
+
 def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
     """The busy topic has an idle partition, which is always first in the line."""
     busy, large, is_done = f"{mirror.name}-a", f"{mirror.name}-b", threading.Event()
@@ -259,7 +315,10 @@ def test_setting_that_a_policy_refuses_is_named_and_the_topic_is_copied(mirror, 
     mirror.wait_for_remark(f"segment.bytes of {mirror.name}: it is 26214400 at the source")
 
 
-def test_group_goes_on_at_its_record_when_the_table_has_no_entry_for_it(mirror, here, other):
+@pytest.mark.parametrize("timestamps", ["CreateTime", "LogAppendTime"])
+def test_group_goes_on_at_its_record_when_the_table_has_no_entry_for_it(timestamps, here, other, capfd):
+    mirror = Commands(f"no-entry-{timestamps}", here, capfd)
+    create_topic(other.direct, mirror.name, configs={"message.timestamp.type": timestamps})
     writer = producer(here, transactional_id=mirror.name, linger_ms=0, retry_backoff_ms=1)
     writer.init_transactions()
     for value in numbers(0, 110):  # more than the entries of one round
@@ -275,6 +334,7 @@ def test_group_goes_on_at_its_record_when_the_table_has_no_entry_for_it(mirror, 
         for count in (50, 51, 52):
             offset, log = committed_offsets(client, f"read-{count}")[mirror.name, 0], Log(client, (mirror.name, 0))
             assert [record.value for record in log.records(offset, log.end())] == numbers(count, 110)
+    assert not mirror.run("delete")[0]
 
 
 def test_way_back_is_open_after_a_transaction_that_was_open_at_the_promotion(mirror, here, other, capfd):

@@ -14,7 +14,9 @@ from support.processes.confluent import create_topic, deliver, producer
 from millstream.broker.cli.app import run
 from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.records import delete_records
-from millstream.protocol import ApiKey
+from millstream.broker.mirrors.settings import parse_settings
+from millstream.broker.mirrors.verify import Verifier
+from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
 pytestmark = pytest.mark.slow
@@ -135,7 +137,129 @@ def test_target_may_delete_expired_records_before_the_source(mirror, here, other
     mirror.wait_until_synced()
     with connected(other.direct) as client:
         delete_records(client, {(mirror.name, 0): 1})
-    assert mirror.run("sync")[0] == mirror.run("verify")[0] == 0
+    assert mirror.run("sync")[0] == 0
+    code, said = mirror.run("verify")
+    assert (code, "retention has deleted 1 records at the copy" in said) == (0, True)
+    assert "Apart from that, both sides are equal" in said
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact,delete"])
+def test_source_that_begins_between_two_entries_of_the_table(policy, mirror, here, other):
+    create_topic(here, mirror.name, configs={"cleanup.policy": policy})
+    writer = producer(here, transactional_id=mirror.name, linger_ms=0, retry_backoff_ms=1)
+    writer.init_transactions()
+    for record in RECORDS[148:] + RECORDS[:60]:  # a round has entries for only each third one
+        writer.begin_transaction()
+        writer.produce(mirror.name, **record)
+        writer.commit_transaction()
+    mirror.begin("--to", other.bootstrap)
+    mirror.wait_until_synced()
+    with connected(here) as client:
+        delete_records(client, {(mirror.name, 0): 4})
+    code, said = mirror.run("verify")
+    assert (code, "Compared 210 records" in said) == (0, True)
+
+    def change(records):
+        for record in records:
+            record.value = b"other" if record.key == b"150" else record.value
+        return records
+
+    other.changes[ApiKey.FETCH] = with_changed_records(change)
+    code, said = mirror.run("verify")
+
+    assert (code, "at offset 4" in said) == (DIFFERS, True)
+
+
+def test_target_that_replaces_timestamps_is_named_and_is_no_failure(mirror, here, other):
+    create_topic(other.direct, mirror.name, configs={"message.timestamp.type": "LogAppendTime"})
+    deliver(producer(here), mirror.name, RECORDS[:3])
+    mirror.begin("--to", other.bootstrap)
+    mirror.wait_until_synced()
+
+    code, said = mirror.run("verify")
+
+    assert (code, "the target replaces their timestamps" in said) == (0, True)
+
+
+def begin_transaction(bootstrap, topic):
+    writer = producer(bootstrap, transactional_id=topic)
+    writer.init_transactions()
+    writer.begin_transaction()
+    deliver(writer, topic, [{"value": b"open"}])
+    return writer
+
+
+def test_records_behind_an_open_transaction_are_not_sent_yet(mirror, here, other):
+    deliver(producer(here), mirror.name, RECORDS[:1])
+    writer = begin_transaction(here, mirror.name)
+    deliver(producer(here), mirror.name, RECORDS[1:4])
+    mirror.begin("--to", other.bootstrap)
+    until(lambda: [each.end_offset for topic in mirror.status().topics for each in topic.partitions] == [1])
+
+    assert mirror.status().topics[0].partitions[0].lag == 4
+    for command in ("sync", "verify"):
+        code, said = mirror.run(command)
+        assert (code, "a transaction is open" in said) == (1, True)
+    writer.abort_transaction()
+    mirror.wait_until_synced()
+    assert values(other.direct, mirror.name) == [each["value"] for each in RECORDS[:4]]
+
+
+def test_copy_that_lacks_records_behind_an_open_transaction_is_not_equal(mirror, other):
+    deliver(producer(other.direct), mirror.name, RECORDS[:1])
+    writer = begin_transaction(other.direct, mirror.name)
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    assert not mirror.run("pause")[0]
+    deliver(producer(other.direct), mirror.name, RECORDS[1:4])
+
+    code, said = mirror.run("verify")
+
+    assert (code, "nobody can read the offsets from 1 on" in said) == (1, True)
+    writer.abort_transaction()
+
+
+def test_promoted_copy_that_has_lost_its_last_records_differs(here, other):
+    deliver(producer(other.direct), "lost", RECORDS[:3])
+    create_topic(here, "lost")
+    with connected(other.direct) as source, connected(here) as copy:
+        settings = parse_settings({"bootstrap.servers": other.direct})
+        verifier = Verifier("main", settings, ["lost"], {("lost", 0): 3}, source, copy)
+        verifier.check_records(None, lambda _: None)
+
+    assert [each.why for each in verifier.report.differences] == ["the copy ends at offset 0, and was promoted at 3"]
+
+
+def test_source_that_hides_a_promoted_topic_is_not_said_to_be_copied(mirror, other):
+    def hide(_, ask):
+        response = ask()
+        for topic in response.topics:
+            topic.error_code, topic.partitions = ErrorCode.TOPIC_AUTHORIZATION_FAILED, []
+        return response
+
+    deliver(producer(other.direct), mirror.name, RECORDS[:1])
+    mirror.begin("--from", other.bootstrap)
+    assert not mirror.run("promote")[0]
+    other.changes[ApiKey.METADATA] = hide
+
+    assert "the login may not see it any more" in mirror.run("status")[1]
+    assert "the login may not see it any more" in json.loads(mirror.run("status", "--json")[1])["unchecked"][0]
+
+
+def test_copy_with_fewer_replicas_is_named(mirror, other):
+    def add_replicas(_, ask):
+        response = ask()
+        for each in [each for topic in response.topics for each in topic.partitions]:
+            each.replica_nodes = [*each.replica_nodes, 98, 99]
+        return response
+
+    create_topic(other.direct, mirror.name)
+    other.changes[ApiKey.METADATA] = add_replicas
+    mirror.begin("--from", other.bootstrap)
+
+    for command in ("sync", "verify"):
+        code, said = mirror.run(command)
+        assert (code, f"factor of {mirror.name}: it is 3 at the source, and 1 at the copy" in said) == (0, True)
 
 
 def test_promotion_is_refused_when_the_copy_lacks_its_first_records(mirror, other):
@@ -224,6 +348,9 @@ def test_records_of_the_way_back_are_not_late(mirror, here, other, capfd):
     back.wait_until_synced()
 
     assert back.run("verify")[0] == mirror.run("verify")[0] == 0
+    deliver(producer(other.direct), mirror.name, [{"value": b"sent back"}])
+    assert "will then have the late ones twice" in mirror.run("copy-late")[1]
+    back.wait_until_synced()
     assert not back.run("delete")[0]
     deliver(producer(other.direct), mirror.name, [{"value": b"late"}])
     assert mirror.run("copy-late") == (0, "Appended 1 record.\n")
