@@ -90,12 +90,12 @@ def test_delayed_jobs_are_shown_without_workers(
 def test_expired_locks_are_shown_until_the_group_gets_a_limit(
     cluster: millstream.Cluster, console: ConsoleClient, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    cluster.create_topic("slow", partitions=1)
+    cluster.create_topic("expiring", partitions=1)
     with connected(cluster.bootstrap) as client:
-        set_start_offsets(client, "slow", {("slow", 0): 0})
-    cluster.produce("slow", [b"a", b"b", b"c"])
-    worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "slow"})
-    worker.subscribe(["slow"])
+        set_start_offsets(client, "expiring", {("expiring", 0): 0})
+    cluster.produce("expiring", [b"a", b"b", b"c"])
+    worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "expiring"})
+    worker.subscribe(["expiring"])
     while not worker.poll(0.2):
         pass
 
@@ -107,16 +107,16 @@ def test_expired_locks_are_shown_until_the_group_gets_a_limit(
         cluster.pass_queue_time(31)
         worker.close()
 
-        view = console.view("/groups/slow/queue")
+        view = console.view("/groups/expiring/queue")
         assert view["expired_locks"] == 3
         assert "share.member.max.record.locks" in view["notes"][0]
-        assert "slow-0: 3 locks have expired" in output("groups", "describe", "slow")
-        assert "slow-0. Set share.member.max.record.locks" in " ".join(output("cluster", "health").split())
+        assert "expiring-0: 3 locks have expired" in output("groups", "describe", "expiring")
+        assert "expiring-0. Set share.member.max.record.locks" in " ".join(output("cluster", "health").split())
     finally:
-        configure_group(cluster.bootstrap, "slow", share_member_max_record_locks="1")
+        configure_group(cluster.bootstrap, "expiring", share_member_max_record_locks="1")
     while "Locks of share groups" in output("cluster", "health"):
         pass  # the leader has the setting a moment later
-    assert console.view("/groups/slow/queue")["expired_locks"] == 0
+    assert console.view("/groups/expiring/queue")["expired_locks"] == 0
 
 
 def test_queue_is_paused_and_resumed(cluster: millstream.Cluster, console: ConsoleClient) -> None:
