@@ -8,6 +8,8 @@ import time
 import pytest
 
 from millstream.broker.admin.console.condition import Condition, Place
+from millstream.broker.schemas.value_decoding import Decoder
+from millstream.broker.schemas.value_schemas import ValueSchema
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import Record
 
@@ -83,8 +85,9 @@ def test_values_that_are_not_json_have_no_fields(value: bytes | None) -> None:
 
 
 def test_fields_are_found_in_values_that_a_schema_decodes() -> None:
-    schemas = {7: ("AVRO", lambda data: f'{{"id": {data[0]}}}')}
-    values = [b"\0\0\0\0\7" + bytes([number]) for number in range(9)]
+    text = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "int"}]}'
+    schemas = {7: Decoder(ValueSchema(7, None, "AVRO", text, {}))}
+    values = [b"\0\0\0\0\7" + bytes([2 * number]) for number in range(9)]
     unknown, malformed = b"\0\0\0\0\1\3", b"\0\0\0\0\7"
     records = [Record(0, 0, None, value, []) for value in [*values, unknown, malformed, None]]
 

@@ -142,7 +142,8 @@ def test_all_topics_get_a_storage_error_when_the_metadata_log_cannot_be_written(
 
 
 def test_topic_is_created_after_the_request_has_timed_out() -> None:
-    with MetadataNode() as node:
+    # If a slice could end early, the second request could overtake the first.
+    with MetadataNode(now_ms=lambda: 0) as node:
         request = CreateTopicsRequest(topics=[automatic("orders")], timeout_ms=0)
         (result,) = call(node, create_topics.handle, request, version=7).topics
         assert result.error_code == ErrorCode.REQUEST_TIMED_OUT
