@@ -10,13 +10,14 @@ from typing import Annotated
 
 import typer
 
-from millstream.broker.cli.line_import import LineImport, read_lines
+from millstream.broker.cli.line_import import LineImport
 from millstream.broker.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
 from millstream.broker.cli.output import counted, progress_bar, show_result
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import Producer
+from millstream.broker.schemas.line_files import read_lines
 from millstream.broker.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Annotated
 
 import typer
@@ -11,17 +11,7 @@ from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.options import Json, parse_settings, with_options
 from millstream.broker.cli.output import counted, show_result, show_rows
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check
-from millstream.protocol.messages.quotas import (
-    AlterClientQuotasRequest,
-    AlterClientQuotasRequestEntryData,
-    AlterClientQuotasResponse,
-    ComponentData,
-    DescribeClientQuotasRequest,
-    DescribeClientQuotasResponse,
-    EntityData,
-    OpData,
-)
+from millstream.broker.client.quotas import ENTITY_TYPES, Entity, alter_quotas, describe_quotas
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, set and delete quotas of users, clients and IP addresses."
@@ -29,9 +19,6 @@ app = typer.Typer(
 
 COLUMNS = {"user": "USER", "client-id": "CLIENT ID", "ip": "IP", "quota": "QUOTA", "value": "VALUE"}
 DEFAULT = "<default>"
-MATCH_EXACT, MATCH_DEFAULT = 0, 1
-
-Entity = list[EntityData]
 
 
 def _entity(
@@ -60,8 +47,8 @@ def _entity(
         if name is not None and is_default:
             raise typer.BadParameter(f"name a {entity_type} or its defaults, not both")
         if name is not None or is_default:
-            parts.append(EntityData(entity_type=entity_type, entity_name=name))
-    return parts
+            parts.append((entity_type, name))
+    return frozenset(parts)
 
 
 @app.command("list", cls=KafkaCommand)
@@ -79,18 +66,7 @@ def list_quotas(
       millstream quotas list --user alice
       millstream quotas list --client-defaults --json
     """
-    components = [
-        ComponentData(
-            entity_type=part.entity_type,
-            match_type=MATCH_DEFAULT if part.entity_name is None else MATCH_EXACT,
-            match=part.entity_name,
-        )
-        for part in entity
-    ]
-    request = DescribeClientQuotasRequest(components=components)
-    response = client.send_to_any(request, DescribeClientQuotasResponse)
-    check(response.error_code, response.error_message, about="cannot list the quotas")
-    show_rows(list(_rows(response)), columns=COLUMNS, as_json=as_json, empty="No quotas.")
+    show_rows(list(_rows(describe_quotas(client, entity))), columns=COLUMNS, as_json=as_json, empty="No quotas.")
 
 
 @app.command("set", cls=KafkaCommand)
@@ -117,7 +93,7 @@ def set_quotas(
       millstream quotas set connection_creation_rate=10 --ip-defaults
     """
     values = parse_settings(_items(quotas), option="QUOTA=VALUE")
-    changes = [OpData(key=key, value=_number(value)) for key, value in values.items()]
+    changes = {key: _number(value) for key, value in values.items()}
     _alter(client, entity, changes)
     show_result({"set": len(changes)}, f"Set {counted(len(changes), 'quota')}.", as_json=as_json)
 
@@ -136,18 +112,15 @@ def delete_quotas(
     Example:
       millstream quotas delete producer_byte_rate consumer_byte_rate --user alice
     """
-    changes = [OpData(key=key, remove=True) for key in _items(quotas)]
+    changes = dict.fromkeys(_items(quotas))
     _alter(client, entity, changes)
     show_result({"deleted": len(changes)}, f"Deleted {counted(len(changes), 'quota')}.", as_json=as_json)
 
 
-def _alter(client: Client, entity: list[EntityData], changes: list[OpData]) -> None:
+def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None]) -> None:
     if not entity:
         raise typer.BadParameter("name a user, a client id or an IP address, such as --user alice")
-    entry = AlterClientQuotasRequestEntryData(entity=entity, ops=changes)
-    response = client.send_to_any(AlterClientQuotasRequest(entries=[entry]), AlterClientQuotasResponse)
-    for result in response.entries:
-        check(result.error_code, result.error_message, about="cannot change the quotas")
+    alter_quotas(client, entity, changes)
 
 
 def _items(arguments: Sequence[str]) -> list[str]:
@@ -162,12 +135,12 @@ def _number(text: str) -> float:
         raise typer.BadParameter(f"{text!r} is not a number. Write rates in bytes, such as 1048576") from None
 
 
-def _rows(response: DescribeClientQuotasResponse) -> Iterator[dict[str, object]]:
-    for entry in response.entries or ():
-        names = {part.entity_type: DEFAULT if part.entity_name is None else part.entity_name for part in entry.entity}
-        for quota in sorted(entry.values, key=lambda quota: quota.key):
+def _rows(quotas: Mapping[Entity, Mapping[str, float]]) -> Iterator[dict[str, object]]:
+    for entity, values in quotas.items():
+        names = {entity_type: DEFAULT if name is None else name for entity_type, name in entity}
+        for key, value in sorted(values.items()):
             yield {
-                **{entity_type: names.get(entity_type) for entity_type in ("user", "client-id", "ip")},
-                "quota": quota.key,
-                "value": int(quota.value) if quota.value.is_integer() else quota.value,
+                **{entity_type: names.get(entity_type) for entity_type in ENTITY_TYPES},
+                "quota": key,
+                "value": int(value) if value.is_integer() else value,
             }

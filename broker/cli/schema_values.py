@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
 
 from millstream.broker.cli.output import say, visible_json
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.exact_json import read_exactly, write_exactly
 from millstream.broker.client.record_objects import Decoded
 from millstream.broker.client.registry import RegistryClient
+from millstream.broker.schemas.registry_lookups import asking, result_of
 from millstream.broker.schemas.value_decoding import DECODED_WITH, SCHEMAS_MAX, Decoder, Reasons, Schemas, decode
 from millstream.broker.schemas.value_encoding import Encoder
 from millstream.broker.schemas.value_framing import SchemaName, Side, data_of, framed
-from millstream.broker.schemas.value_schemas import AskRegistry, find_schema, find_version, require_packages
+from millstream.broker.schemas.value_schemas import find_schema, find_version, require_packages
 from millstream.protocol.records import Record
-
-T = TypeVar("T")
 
 
 class ValueDecoder:
     """Decodes keys and values with the schemas that they name. Says on stderr why it cannot, once for each reason."""
 
     def __init__(self, registry: RegistryClient) -> None:
-        self._ask = _asking(registry)
+        self._ask = asking(registry)
         self._schemas: dict[SchemaName, Schemas] = {}
         self._reasons = Reasons()
 
@@ -49,7 +46,7 @@ class ValueDecoder:
         return Decoded(schema.id, text)
 
     def _load(self, name: SchemaName) -> Schemas:
-        schema = _result(find_schema(self._ask, name))
+        schema = result_of(find_schema(self._ask, name))
         if schema is None:
             return {}
         try:
@@ -59,34 +56,17 @@ class ValueDecoder:
         return {name: Decoder(schema)}
 
 
-def _asking(registry: RegistryClient) -> AskRegistry:
-    async def ask(path: str, query: str) -> Any:
-        return registry.get(f"{path}?{query}" if query else path)
-
-    return ask
-
-
-def _result(coroutine: Coroutine[Any, Any, T]) -> T:
-    """The result of a coroutine that never waits, because `_asking` does not."""
-    try:
-        coroutine.send(None)
-    except StopIteration as finished:
-        result: T = finished.value
-        return result
-    raise AssertionError("the coroutine waits for something")
-
-
 def value_encoder(registry: RegistryClient, subject: str, number: int | None) -> Encoder | None:
     """Encodes with the schema that has the id `number`, or else with a version of the subject, by default the latest.
 
     None if there is no such subject. Raises ClientError."""
-    ask = _asking(registry)
-    schema = _result(find_schema(ask, subject if number is None else number))
+    ask = asking(registry)
+    schema = result_of(find_schema(ask, subject if number is None else number))
     if schema is None:
         if number is None:
             return None
         raise ClientError(f"the schema registry at {registry.address} has no schema with the id {number}")
     try:
-        return Encoder(schema, None if number else lambda other: _result(find_version(ask, subject, other)))
+        return Encoder(schema, None if number else lambda other: result_of(find_version(ask, subject, other)))
     except ValueError as error:
         raise ClientError(str(error)) from None

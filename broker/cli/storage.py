@@ -10,8 +10,8 @@ import typer
 
 from millstream.broker.cli.kafka_cli_compat import KafkaCommand
 from millstream.broker.cli.output import say
-from millstream.broker.cli.users import ITERATIONS_DEFAULT
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.users import ITERATIONS_DEFAULT
 from millstream.broker.config import load_config
 from millstream.broker.metadata_log import new_uuid, uuid_text
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import codecs
 import re
-import secrets
 import sys
 from collections.abc import Sequence
 from enum import StrEnum
@@ -17,24 +16,14 @@ from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.options import Json
 from millstream.broker.cli.output import say, show_rows
 from millstream.broker.client.client import Client
-from millstream.broker.client.errors import check
+from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
+from millstream.broker.client.users import alter_user as send_alter
 from millstream.broker.config.text_files import TextFileError, decode_text, marked_encoding
-from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, salt_password
-from millstream.protocol.messages.scram import (
-    AlterUserScramCredentialsRequest,
-    AlterUserScramCredentialsResponse,
-    DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse,
-    ScramCredentialDeletion,
-    ScramCredentialUpsertion,
-    UserName,
-)
+from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, add and delete users that log in with SCRAM.")
 
-ITERATIONS_DEFAULT = 4096
 PASSWORD_BYTES_MAX = 64 * 1024
-_NAMES = {number: name for name, number in SCRAM_MECHANISMS.items()}
 # Kafka's form: SCRAM-SHA-256=[iterations=8192,password=secret]
 _CREDENTIAL = re.compile(r"(SCRAM-SHA-(?:256|512))=\[(?:iterations=(\d+),)?password=(.*)\]", re.DOTALL)
 # One option can have the credentials of several mechanisms.
@@ -66,17 +55,11 @@ def list_users(
     Example:
       millstream users list
     """
-    names = [UserName(name=name) for name in user] if user else None
-    request = DescribeUserScramCredentialsRequest(users=names)
-    response = client.send_to_any(request, DescribeUserScramCredentialsResponse)
-    check(response.error_code, response.error_message, about="users")
-    rows = []
-    for result in sorted(response.results, key=lambda result: result.user):
-        check(result.error_code, result.error_message, about=f"user {result.user}")
-        rows += [
-            {"user": result.user, "mechanism": _NAMES[info.mechanism], "iterations": info.iterations}
-            for info in result.credential_infos
-        ]
+    rows = [
+        {"user": name, "mechanism": mechanism, "iterations": iterations}
+        for name, mechanisms in describe_users(client, user).items()
+        for mechanism, iterations in mechanisms.items()
+    ]
     columns = {"user": "USER", "mechanism": "MECHANISM", "iterations": "ITERATIONS"}
     show_rows(rows, columns=columns, as_json=as_json, empty="There are no users.")
 
@@ -131,10 +114,7 @@ def delete_user(client: Client, user: User, mechanism: Mechanisms = None) -> Non
       millstream users delete alice
     """
     if not mechanism:
-        request = DescribeUserScramCredentialsRequest(users=[UserName(name=user)])
-        (found,) = client.send_to_any(request, DescribeUserScramCredentialsResponse).results
-        check(found.error_code, found.error_message, about=f"user {user}")
-        mechanism = [Mechanism(_NAMES[info.mechanism]) for info in found.credential_infos]
+        mechanism = [Mechanism(name) for name in describe_users(client, [user])[user]]
     _alter(client, user, delete=mechanism)
     say(f"User {user} can no longer log in with {' and '.join(mechanism)}.")
 
@@ -178,24 +158,9 @@ def _alter(
     set: Sequence[tuple[Mechanism, int, str]] = (),
     delete: Sequence[Mechanism] = (),
 ) -> None:
-    upsertions = []
-    for mechanism, iterations, password in set:
-        if not ITERATIONS_MIN <= iterations <= ITERATIONS_MAX:
-            raise typer.BadParameter(f"the iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}")
-        salt = secrets.token_bytes(SALT_BYTES)
-        upsertions.append(
-            ScramCredentialUpsertion(
-                name=user,
-                mechanism=SCRAM_MECHANISMS[mechanism],
-                iterations=iterations,
-                salt=salt,
-                salted_password=salt_password(mechanism, password, salt, iterations),
-            )
-        )
-    deletions = [ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[each]) for each in delete]
-    request = AlterUserScramCredentialsRequest(deletions=deletions, upsertions=upsertions)
-    for result in client.send_to_any(request, AlterUserScramCredentialsResponse).results:
-        check(result.error_code, result.error_message, about=f"user {user}")
+    if not all(ITERATIONS_MIN <= iterations <= ITERATIONS_MAX for _, iterations, _ in set):
+        raise typer.BadParameter(f"the iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}")
+    send_alter(client, user, set=[Credential(*each) for each in set], delete=delete)
 
 
 def _read_password(user: str) -> str:

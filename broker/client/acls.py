@@ -135,6 +135,14 @@ def delete_acls(client: Client, filters: list[DeleteAclsFilter]) -> list[Row]:
     return deleted
 
 
+def row_of(acl: Acl) -> Row:
+    """An entry as `describe_acls` returns it."""
+    described = AclDescription(
+        principal=acl.principal, host=acl.host, operation=acl.operation, permission_type=acl.effect
+    )
+    return _row(acl.resource, acl.pattern, acl.name, described)
+
+
 def _row(resource: int, pattern: int, name: str, acl: AclDescription | DeleteAclsMatchingAcl) -> Row:
     return {
         "principal": acl.principal,

@@ -69,6 +69,10 @@ class Client:
         return self._bootstrap.security.user if self._bootstrap.security else None
 
     @property
+    def bootstrap(self) -> Bootstrap:
+        return self._bootstrap
+
+    @property
     def tls(self) -> ssl.SSLContext | None:
         """What the connections are encrypted with, if they are."""
         return self._bootstrap.security.context if self._bootstrap.security else None

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, Unreachable
+from millstream.broker.client.errors import ClientError, LoginRefused, NoBroker, TimedOut, Unreachable
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.framing import frame
@@ -155,14 +155,18 @@ def _log_in(connected: socket.socket, login: ClientExchange, address: Address, c
 
     # Kafka 2.1 only has version 0 of SaslAuthenticate.
     offered = _api_versions(exchange, _text(address))
+    response: Response | None = None
     try:
         step = next_login_request(login)
         while step is not None:
             request, response_class, version = step
             _, newest = offered.get(_api_of(request), (version, version))
-            step = next_login_request(login, exchange(request, response_class, min(version, newest)))
+            response = exchange(request, response_class, min(version, newest))
+            step = next_login_request(login, response)
     except LoginFailed as error:
-        raise ClientError(f"the login at {_text(address)} failed: {error}") from None
+        connected.close()
+        code = getattr(response, "error_code", ErrorCode.NONE)
+        raise LoginRefused(f"the login at {_text(address)} failed: {error}", code) from None
 
 
 def _api_versions(

@@ -13,6 +13,14 @@ class UnknownTopic(ClientError):
     """The topic does not exist."""
 
 
+class LoginRefused(ClientError):
+    """The login has failed. `code` is the error in the broker's last response."""
+
+    def __init__(self, message: str, code: int) -> None:
+        super().__init__(message)
+        self.code = code
+
+
 class Unreachable(ClientError):
     """The connection was lost before the response arrived. A retry may succeed."""
 

@@ -10,6 +10,7 @@ from millstream.protocol import ApiKey
 from millstream.protocol.messages.topics import (
     CreatableTopic,
     CreatableTopicConfig,
+    CreatableTopicResult,
     CreatePartitionsRequest,
     CreatePartitionsResponse,
     CreatePartitionsTopic,
@@ -31,7 +32,7 @@ def create_topic(
     replication_factor: int = -1,
     configs: Mapping[str, str] | None = None,
     validate_only: bool = False,
-) -> None:
+) -> CreatableTopicResult:
     """-1 partitions or replicas means the broker's default. Raises KafkaError if the topic is refused."""
     request = CreateTopicsRequest(
         topics=[
@@ -47,12 +48,15 @@ def create_topic(
     )
     response = client.retry(lambda: client.controller().send(request, CreateTopicsResponse))
     check(response.topics[0].error_code, response.topics[0].error_message, about=f"topic {topic}")
+    return response.topics[0]
 
 
-def add_partitions(client: Client, topic: str, count: int) -> None:
+def add_partitions(client: Client, topic: str, count: int, *, validate_only: bool = False) -> None:
     """`count` is the new total. Raises KafkaError if the broker refuses it."""
     request = CreatePartitionsRequest(
-        topics=[CreatePartitionsTopic(name=topic, count=count, assignments=None)], timeout_ms=client.timeout_ms
+        topics=[CreatePartitionsTopic(name=topic, count=count, assignments=None)],
+        timeout_ms=client.timeout_ms,
+        validate_only=validate_only,
     )
     response = client.retry(lambda: client.controller().send(request, CreatePartitionsResponse))
     check(response.results[0].error_code, response.results[0].error_message, about=f"topic {topic}")

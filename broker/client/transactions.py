@@ -102,12 +102,22 @@ def _describe_transaction(client: Client, transactional_id: str) -> DescribedTra
 
 def open_transactions(client: Client, partitions: list[TopicPartition]) -> list[OpenTransaction]:
     """The open transactions of partitions, in the order of their first offsets. Their leaders are asked."""
-    found = client.retry(lambda: _open_transactions(client, partitions))
+    found = [
+        OpenTransaction(*partition, producer)
+        for partition, producers in describe_producers(client, partitions).items()
+        for producer in producers
+        if producer.current_txn_start_offset != NO_TRANSACTION
+    ]
     return sorted(found, key=lambda one: (one.topic, one.partition, one.producer.current_txn_start_offset))
 
 
-def _open_transactions(client: Client, partitions: list[TopicPartition]) -> list[OpenTransaction]:
-    found = []
+def describe_producers(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartition, list[ProducerState]]:
+    """The producers that the leader of each partition remembers."""
+    return client.retry(lambda: _describe_producers(client, partitions))
+
+
+def _describe_producers(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartition, list[ProducerState]]:
+    found = {}
     for connection, led in client.by_leader(partitions):
         topics: dict[str, TopicRequest] = {}
         for topic, index in led:
@@ -116,11 +126,7 @@ def _open_transactions(client: Client, partitions: list[TopicPartition]) -> list
         for described in connection.send(request, DescribeProducersResponse).topics:
             for result in described.partitions:
                 check(result.error_code, result.error_message, about=f"{described.name}-{result.partition_index}")
-                found += [
-                    OpenTransaction(described.name, result.partition_index, producer)
-                    for producer in result.active_producers
-                    if producer.current_txn_start_offset != NO_TRANSACTION
-                ]
+                found[described.name, result.partition_index] = result.active_producers
     return found
 
 

@@ -64,7 +64,7 @@ TIERING_NAMES = (
 NONE_SET: Mapping[str, str] = MappingProxyType({})
 
 # Removed in Kafka 4. Older tools still send them, and they do not change what is stored.
-_IGNORED = frozenset({"message.downconversion.enable", "message.format.version"})
+REMOVED_TOPIC_SETTINGS = frozenset({"message.downconversion.enable", "message.format.version"})
 
 # Lets tests fill segments with few records. Overrides segment.bytes and is only described if it is set.
 INTERNAL_SEGMENT_BYTES = Definition(
@@ -131,7 +131,7 @@ def validate_topic_configs(
     result: dict[str, str] = {}
     try:
         for name, text in configs.items():
-            if name in _IGNORED:
+            if name in REMOVED_TOPIC_SETTINGS:
                 continue
             definition = topic_definition(name)
             if text is None:

@@ -23,7 +23,7 @@ Nothing of this is stored. A new leader starts without it, which costs a forgott
 from __future__ import annotations
 
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import BatchHeader
+from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader
 
 # Producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
 PRODUCERS_MAX = 10_000
@@ -66,7 +66,8 @@ class FirstBatches:
 
     def forgotten(self, producer_id: int) -> None:
         """The state of this producer has expired, or did not fit into the memory."""
-        self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
+        if producer_id < CHOSEN_PRODUCER_ID_MIN:  # a chosen id does not say which producers are older
+            self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
 
     def clear(self) -> None:
         """This replica becomes the leader. It does not know what other brokers have refused."""

@@ -83,7 +83,7 @@ def prepare_topic(target: Client, name: str, partitions: int, existing: int | No
     target.retry(lambda: _require_leaders(target, name, partitions))
 
 
-def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]], None]) -> dict[str, str]:
+def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]], object]) -> dict[str, str]:
     def is_accepted(some: Mapping[str, str]) -> bool:
         try:
             validate(some)

@@ -75,8 +75,8 @@ def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, n
     if schema.type == PROTOBUF:
         # protoc always does the same checks. With equal arguments, it runs once.
         is_new = normalize = False
-    parse_text = _parse if len(schema.text) <= CACHED_TEXT_MAX else _parse.__wrapped__
-    return parse_text(schema.type, schema.text, tuple(references.items()), is_new, normalize)
+    parser = parse_text if len(schema.text) <= CACHED_TEXT_MAX else parse_text.__wrapped__
+    return parser(schema.type, schema.text, tuple(references.items()), is_new, normalize)
 
 
 def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], *, may_be_deleted: bool) -> None:
@@ -95,7 +95,8 @@ def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], 
 
 
 @lru_cache(maxsize=CACHE_MAX)
-def _parse(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
+def parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
+    """Like `parse`, without a registry."""
     if kind not in _MODULES:
         raise invalid_schema(f"Invalid schema type {kind}")
     if kind not in supported_types():

@@ -62,7 +62,7 @@ from millstream.protocol.records.control import (
 from millstream.protocol.records.conversion import convert_down, convert_up
 from millstream.protocol.records.decoding import read_outlines, read_record_block, read_records
 from millstream.protocol.records.legacy import MessageSet, is_legacy, read_message_set, write_message_set
-from millstream.protocol.records.limits import HEADERS_MAX, MESSAGES_MAX, BatchTooLarge
+from millstream.protocol.records.limits import CHOSEN_PRODUCER_ID_MIN, HEADERS_MAX, MESSAGES_MAX, BatchTooLarge
 from millstream.protocol.records.plain_batch import (
     COPIED_BYTES_MAX,
     PLAIN_BATCH_BYTES_MAX,
@@ -72,6 +72,7 @@ from millstream.protocol.records.plain_batch import (
 from millstream.protocol.records.record import Header, Outline, Record
 
 __all__ = [
+    "CHOSEN_PRODUCER_ID_MIN",
     "CONTROL_BIT",
     "COPIED_BYTES_MAX",
     "HEADERS_MAX",

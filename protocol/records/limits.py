@@ -8,6 +8,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 HEADERS_MAX = 100_000
 # Per message set of magic 0 or 1. Converting messages takes much more memory than their size.
 MESSAGES_MAX = 100_000
+# Brokers count producer ids from 0, and never reach this one. From here on, programs can choose their own.
+CHOSEN_PRODUCER_ID_MIN = 2**52
 
 
 class BatchTooLarge(KafkaError):

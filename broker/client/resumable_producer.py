@@ -1,0 +1,121 @@
+"""Writes a fixed list of records once, even if several programs do it at the same time, or one stops halfway.
+
+All of them use the same producer id, and the sequence of a record is its place in the list of its partition. A leader
+only appends the batch with the next sequence. It confirms or refuses the others without appending them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+
+from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.errors import check
+from millstream.broker.client.producer import ACKS_ALL, PRODUCE_BY_NAME_MAX_VERSION, RECORD_OVERHEAD_BYTES
+from millstream.broker.client.transactions import describe_producers
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch
+
+BATCH_BYTES_MAX = 1024 * 1024
+# For the header of a batch, and for a broker that compresses it.
+BATCH_FILL = 0.9
+HEADER_OVERHEAD_BYTES = 10
+
+_OTHER_SEQUENCE = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
+
+# How many records each producer has written to a partition, by its id.
+Counts = dict[int, int]
+
+
+def write_once(
+    client: Client,
+    topic: str,
+    producer_id: int,
+    records: Mapping[int, Sequence[Record]],
+    written: Mapping[int, int],
+    message_bytes_max: int,
+) -> bool:
+    """Write the records of each partition, after the number that it has in `written`. Returns whether any were sent.
+
+    Each leader gets one request for all its partitions, with up to a megabyte for each."""
+    counts = {index: written.get(index, 0) for index in records}
+    batch_bytes = int(min(message_bytes_max, BATCH_BYTES_MAX) * BATCH_FILL) - RECORD_BATCH_HEADER_SIZE
+    has_sent = False
+    while unfinished := [index for index, count in counts.items() if count < len(records[index])]:
+        batches = {index: _next_batch(records[index], counts[index], batch_bytes) for index in unfinished}
+        client.retry(partial(_send, client, topic, producer_id, batches, counts))
+        has_sent = True
+    return has_sent
+
+
+def size_of(record: Record) -> int:
+    """At least the number of bytes that it needs in a batch without compression."""
+    headers = sum(len(name) * 4 + len(value or b"") + HEADER_OVERHEAD_BYTES for name, value in record.headers)
+    return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
+
+
+def _next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Record]:
+    batch: list[Record] = []
+    size = 0
+    for position in range(start, len(records)):
+        record = records[position]
+        size += size_of(record)
+        if batch and size > bytes_max:
+            break
+        batch.append(Record(len(batch), record.timestamp, record.key, record.value, record.headers))
+    return batch
+
+
+def _send(
+    client: Client, topic: str, producer_id: int, batches: dict[int, list[Record]], counts: dict[int, int]
+) -> None:
+    """Removes the batches that the partitions have now, and advances `counts`."""
+    for connection, led in client.by_leader([(topic, index) for index in batches]):
+        data = [
+            PartitionProduceData(
+                index=index,
+                records=build_batch(
+                    batches[index], producer_id=producer_id, producer_epoch=0, base_sequence=counts[index]
+                ),
+            )
+            for _, index in led
+        ]
+        request = ProduceRequest(
+            acks=ACKS_ALL, timeout_ms=client.timeout_ms, topic_data=[TopicProduceData(name=topic, partition_data=data)]
+        )
+        response = connection.send(request, ProduceResponse, max_version=PRODUCE_BY_NAME_MAX_VERSION)
+        for result in response.responses[0].partition_responses:
+            index = result.index
+            if result.error_code in _OTHER_SEQUENCE:
+                count = counts_of_leaders(client, topic, [index])[index].get(producer_id, 0)
+                if count == counts[index]:
+                    raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"{topic}-{index} refuses sequence {count}")
+                counts[index] = count
+            else:
+                check(result.error_code, result.error_message, about=f"{topic}-{index}")
+                counts[index] += len(batches[index])
+            del batches[index]
+
+
+def counts_of_leaders(client: Client, topic: str, partitions: Iterable[int]) -> dict[int, Counts]:
+    """The producers that the leader of each partition remembers. Only their first epoch counts."""
+    return {
+        index: {each.producer_id: each.last_sequence + 1 for each in producers if each.producer_epoch == 0}
+        for (_, index), producers in describe_producers(client, [(topic, index) for index in partitions]).items()
+    }
+
+
+def counts_in_log(client: Client, partition: TopicPartition, start: int, end: int) -> Counts:
+    """The producers of the batches between two offsets."""
+    counts: Counts = {}
+
+    def note(header: BatchHeader) -> bool:
+        if header.producer_epoch == 0:
+            counts[header.producer_id] = header.base_sequence + header.last_offset_delta + 1
+        return False
+
+    for _ in consume(client, Progress({partition: start}, {partition: end}, is_wanted=note)):
+        pass  # only messages of old formats, which have no producer
+    return counts

@@ -1,0 +1,85 @@
+"""Requests for users that log in with SCRAM."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.connection import open_socket
+from millstream.broker.client.errors import LoginRefused, check
+from millstream.broker.security import SALT_BYTES, SCRAM_MECHANISMS, salt_password
+from millstream.broker.security.client import login_with
+from millstream.protocol import ErrorCode
+from millstream.protocol.messages.scram import (
+    AlterUserScramCredentialsRequest,
+    AlterUserScramCredentialsResponse,
+    DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+    UserName,
+)
+
+ITERATIONS_DEFAULT = 4096
+_NAMES = {number: name for name, number in SCRAM_MECHANISMS.items()}
+
+
+@dataclass(frozen=True, slots=True)
+class Credential:
+    mechanism: str
+    iterations: int
+    password: str = field(repr=False)
+
+
+def describe_users(client: Client, users: Sequence[str] | None = None) -> dict[str, dict[str, int]]:
+    """The iterations of each mechanism, sorted by user. Without `users`, all. Raises KafkaError for an unknown one."""
+    request = DescribeUserScramCredentialsRequest(users=[UserName(name=name) for name in users] if users else None)
+    response = client.send_to_any(request, DescribeUserScramCredentialsResponse)
+    check(response.error_code, response.error_message, about="users")
+    found = {}
+    for result in sorted(response.results, key=lambda result: result.user):
+        check(result.error_code, result.error_message, about=f"user {result.user}")
+        found[result.user] = {_NAMES[info.mechanism]: info.iterations for info in result.credential_infos}
+    return found
+
+
+def alter_user(client: Client, user: str, *, set: Sequence[Credential] = (), delete: Sequence[str] = ()) -> None:
+    """`delete` are mechanisms. Kafka refuses a request that names a user twice, so each change has its own."""
+    requests = [AlterUserScramCredentialsRequest(deletions=[], upsertions=[_upsertion(user, each)]) for each in set]
+    for mechanism in delete:
+        deletion = ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[mechanism])
+        requests.append(AlterUserScramCredentialsRequest(deletions=[deletion], upsertions=[]))
+    for request in requests:
+        for result in client.send_to_any(request, AlterUserScramCredentialsResponse).results:
+            check(result.error_code, result.error_message, about=f"user {user}")
+
+
+def _upsertion(user: str, credential: Credential) -> ScramCredentialUpsertion:
+    salt = secrets.token_bytes(SALT_BYTES)
+    return ScramCredentialUpsertion(
+        name=user,
+        mechanism=SCRAM_MECHANISMS[credential.mechanism],
+        iterations=credential.iterations,
+        salt=salt,
+        salted_password=salt_password(credential.mechanism, credential.password, salt, credential.iterations),
+    )
+
+
+def is_password(client: Client, mechanism: str, user: str, password: str) -> bool | None:
+    """Whether the user can log in at the listener that the client uses. None if it does not offer this mechanism."""
+    bootstrap = client.bootstrap
+    if bootstrap.security is None or bootstrap.security.new_login is None:
+        return None
+    security = replace(bootstrap.security, new_login=login_with(mechanism, user, password))
+
+    def log_in() -> None:
+        host, _, port = client.any().address.rpartition(":")
+        open_socket((host, int(port)), bootstrap.timeout_s, security, client_id=bootstrap.client_id).close()
+
+    try:
+        client.retry(log_in)
+    except LoginRefused as error:
+        return False if error.code == ErrorCode.SASL_AUTHENTICATION_FAILED else None
+    return True

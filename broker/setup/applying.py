@@ -1,0 +1,89 @@
+"""Compares a set-up with a cluster, and makes the changes.
+
+The whole plan is validated before its first step. After the last step, the cluster is compared again, until it shows
+all changes. Several runs may work at the same time, and a run may stop anywhere: the next one does the rest.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+
+from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.setup.access import plan_acls, plan_quotas, plan_users
+from millstream.broker.setup.description import Setup
+from millstream.broker.setup.first_records import FirstRecords
+from millstream.broker.setup.plan import Change, Outcome, Plan
+from millstream.broker.setup.subjects import Subjects
+from millstream.broker.setup.topics import plan_groups, plan_topics, wait_for_topics
+
+# Between two comparisons, while a broker does not show a change yet.
+COMPARE_INTERVAL_S = 0.05
+
+
+def plan_setup(setup: Setup, bootstrap: Bootstrap, *, registry: str | None = None) -> Outcome:
+    """What `apply_setup` would do. It raises the same errors, and changes nothing."""
+    with _comparing(setup, bootstrap, registry) as (_, compare):
+        plan = compare()
+    return Outcome([step.change for step in plan.steps], plan.conflicts, plan.notes)
+
+
+def apply_setup(
+    setup: Setup,
+    bootstrap: Bootstrap,
+    *,
+    registry: str | None = None,
+    on_change: Callable[[Change], None] = lambda change: None,
+) -> Outcome:
+    """Make the cluster as `setup` describes it. Blocks until clients can use the result. Deletes nothing.
+
+    `registry` is the URL of the schema registry. `on_change` is called after each change.
+    Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""
+    with _comparing(setup, bootstrap, registry) as (client, compare):
+        plan = compare()
+        outcome = Outcome(notes=plan.notes)
+        tried: set[Change] = set()
+        deadline = 0.0
+        while plan.steps:
+            new = [step for step in plan.steps if step.change not in tried]
+            for step in new:
+                tried.add(step.change)
+                if step.make() is not False:
+                    outcome.changes.append(step.change)
+                    on_change(step.change)
+            if new:
+                deadline = time.monotonic() + bootstrap.timeout_s
+            elif time.monotonic() > deadline:
+                raise ClientError(f"the cluster accepted a change, but does not show it: {plan.steps[0].change}")
+            else:
+                time.sleep(COMPARE_INTERVAL_S)
+            plan = compare()
+        wait_for_topics(client, [setup.topics[name] for name in {each.name for each in tried if each.kind == "topic"}])
+    outcome.conflicts = plan.conflicts
+    return outcome
+
+
+@contextmanager
+def _comparing(setup: Setup, bootstrap: Bootstrap, url: str | None) -> Iterator[tuple[Client, Callable[[], Plan]]]:
+    with closing(Client(bootstrap)) as client:
+        registry = RegistryClient(url, timeout_s=bootstrap.timeout_s, tls=client.tls) if url and setup.schemas else None
+        subjects = Subjects(setup.schemas, registry)
+        records = FirstRecords(client, subjects)
+
+        def compare() -> Plan:
+            # Quotas, users and ACLs come last, because they can slow this client down or lock it out.
+            plan = Plan()
+            states = plan_topics(plan, client, setup.topics)
+            plan_groups(plan, client, setup.groups)
+            subjects.plan(plan)
+            for topic in setup.topics.values():
+                records.plan(plan, topic, states[topic.name])
+            plan_quotas(plan, client, setup.quotas)
+            plan_users(plan, client, setup.users)
+            plan_acls(plan, client, setup.acls)
+            return plan
+
+        yield client, compare
