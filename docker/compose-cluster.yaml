@@ -1,5 +1,5 @@
 # Three nodes. Other containers connect to kafka-1:29092, kafka-2:29092 and kafka-3:29092; clients on the host to
-# localhost:9092, localhost:9093 and localhost:9094.
+# localhost:9092, localhost:9093 and localhost:9094. Their consoles are at http://localhost:9644 to 9646.
 #   docker compose -f docker/compose-cluster.yaml up --build
 # On one machine, this only shows how a cluster works. To use several cores, take compose.yaml.
 x-node: &node
@@ -22,28 +22,31 @@ services:
   kafka-1:
     <<: *node
     hostname: kafka-1
-    ports: ["9092:9092"]
+    ports: ["9092:9092", "127.0.0.1:9644:9644"]
     environment:
       <<: *settings
       KAFKA_NODE_ID: "1"
+      KAFKA_ADMIN_PORT: "9644"
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-1:29092,PLAINTEXT_HOST://localhost:9092
     volumes: ["data-1:/data"]
   kafka-2:
     <<: *node
     hostname: kafka-2
-    ports: ["9093:9092"]
+    ports: ["9093:9092", "127.0.0.1:9645:9645"]
     environment:
       <<: *settings
       KAFKA_NODE_ID: "2"
+      KAFKA_ADMIN_PORT: "9645"
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-2:29092,PLAINTEXT_HOST://localhost:9093
     volumes: ["data-2:/data"]
   kafka-3:
     <<: *node
     hostname: kafka-3
-    ports: ["9094:9092"]
+    ports: ["9094:9092", "127.0.0.1:9646:9646"]
     environment:
       <<: *settings
       KAFKA_NODE_ID: "3"
+      KAFKA_ADMIN_PORT: "9646"
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://kafka-3:29092,PLAINTEXT_HOST://localhost:9094
     volumes: ["data-3:/data"]
 volumes:

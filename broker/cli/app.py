@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from millstream.broker.cli.output import accept_any_text, say
+from millstream.broker.cli.output import accept_any_text, os_error_text, say
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import ConfigError
 from millstream.protocol import KafkaError, ProtocolError
@@ -37,8 +37,7 @@ def exit_code_of(command: Callable[[], None]) -> int:
     except ProtocolError as error:
         return _print_error(f"the broker sent a response that cannot be decoded: {error}", FAILURE)
     except OSError as error:
-        message = error.strerror or str(error)
-        return _print_error(f"{error.filename}: {message}" if error.filename else message, FAILURE)
+        return _print_error(os_error_text(error), FAILURE)
     except KeyboardInterrupt:
         return INTERRUPTED
     return SUCCESS

@@ -223,6 +223,7 @@ def start(
         console.close()
         say("Stopping all nodes ...")
         cluster.stop(cluster.node_ids)
+        cluster.close()
 
 
 @app.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
@@ -239,7 +240,7 @@ def run(
     The command finds the address in KAFKA_BOOTSTRAP_SERVERS. It can run millstream cluster kill 2, and millstream
     faults, without further options. The exit code is that of the command.
 
-    
+    \b
     Examples:
       millstream cluster run -- npm test
       millstream cluster run --nodes 3 -- mvn -q test

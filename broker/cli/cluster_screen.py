@@ -24,8 +24,8 @@ from millstream.broker.cli.output import counted, say
 ROWS_MAX = 30
 ROWS_MIN = 3
 MESSAGES_SHOWN = 4
-# The two table headings, the summary of hidden partitions, the prompt and empty lines.
-OTHER_LINES = 7
+# The two table headings, the summaries of hidden and internal partitions, the prompt and empty lines.
+OTHER_LINES = 8
 TYPED_BYTES_MAX = 200
 BACKSPACE = ("\x7f", "\b")
 
@@ -56,7 +56,9 @@ class PlainScreen:
             lines.append(state.problem)
         else:
             lines.append(f"controller: {state.controller}")
-            lines += map(_line, state.partitions)
+            shown, hidden = _most_important(state.partitions, ROWS_MAX)
+            lines += map(_line, shown)
+            lines += _summaries(hidden, state.internal)
         if lines != self._shown:
             self._shown = lines
             for line in lines:
@@ -123,7 +125,9 @@ class LiveScreen:
             parts.append(Text(state.problem, style="red"))
         else:
             free_lines = self._console.height - OTHER_LINES - len(state.nodes) - len(self._messages)
-            parts += _partition_table(state.partitions, max(ROWS_MIN, min(ROWS_MAX, free_lines)))
+            shown, hidden = _most_important(state.partitions, max(ROWS_MIN, min(ROWS_MAX, free_lines)))
+            parts.append(_partition_table(shown) if shown else Text("no topics yet", style="dim"))
+            parts += [Text(line, style="dim") for line in _summaries(hidden, state.internal)]
         parts += [Text(message) for message in self._messages]
         parts.append(Text.assemble((f"{self._help}  ", "dim"), "> ", self._typed, ("▏", "dim")))
         return Group(*parts)
@@ -139,15 +143,36 @@ def _node_table(state: ClusterState) -> Table:
     return table
 
 
-def _partition_table(partitions: list[PartitionState], rows_max: int) -> list[Table | Text]:
-    """If there are more than `rows_max` partitions, those without a leader or with a small ISR are shown first."""
-    shown = partitions
+def _most_important(
+    partitions: list[PartitionState], rows_max: int
+) -> tuple[list[PartitionState], list[PartitionState]]:
+    """Those to show, and the others. If some must be hidden, those without a leader or with a small ISR come first."""
     if len(partitions) > rows_max:
-        shown = sorted(partitions, key=lambda partition: partition.is_fully_replicated)[:rows_max]
+        partitions = sorted(partitions, key=lambda partition: partition.is_fully_replicated)
+    return partitions[:rows_max], partitions[rows_max:]
+
+
+def _summaries(hidden: list[PartitionState], internal: list[PartitionState]) -> list[str]:
+    """One line for each kind of partitions that have no row."""
+    lines = []
+    if hidden:
+        lines.append(f"and {counted(len(hidden), 'more partition')}, {_condition(hidden)}")
+    if internal:
+        lines.append(f"internal topics: {counted(len(internal), 'partition')}, {_condition(internal)}")
+    return lines
+
+
+def _condition(partitions: list[PartitionState]) -> str:
+    in_sync = sum(partition.is_fully_replicated for partition in partitions)
+    offline = sum(partition.leader < 0 for partition in partitions)
+    return f"{in_sync} of them with all replicas in sync" + (f", {offline} without a leader" if offline else "")
+
+
+def _partition_table(partitions: list[PartitionState]) -> Table:
     table = Table(box=None, header_style="bold", pad_edge=False)
     for heading in ("PARTITION", "LEADER", "EPOCH", "IN SYNC", "END OFFSET"):
         table.add_column(heading, justify="left" if heading in ("PARTITION", "IN SYNC") else "right", no_wrap=True)
-    for partition in shown:
+    for partition in partitions:
         table.add_row(
             f"{partition.topic}-{partition.index}",
             _leader(partition),
@@ -156,14 +181,7 @@ def _partition_table(partitions: list[PartitionState], rows_max: int) -> list[Ta
             "" if partition.end_offset is None else str(partition.end_offset),
             style="" if partition.is_fully_replicated else "yellow" if partition.leader >= 0 else "red",
         )
-    if not partitions:
-        return [Text("no topics yet", style="dim")]
-    hidden = [partition for partition in partitions if partition not in shown]
-    if not hidden:
-        return [table]
-    in_sync = sum(partition.is_fully_replicated for partition in hidden)
-    more = counted(len(hidden), "more partition")
-    return [table, Text(f"and {more}, {in_sync} of them with all replicas in sync", style="dim")]
+    return table
 
 
 def _line(partition: PartitionState) -> str:

@@ -9,7 +9,7 @@ from millstream.broker.client.client import Bootstrap, Client, TopicPartition, p
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
 from millstream.protocol import KafkaError, ProtocolError
-from millstream.protocol.messages.metadata import MetadataResponse
+from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 REQUEST_TIMEOUT_S = 1.0
 
@@ -31,12 +31,15 @@ class PartitionState:
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """`problem` is the reason if no broker could be queried; then only `nodes` is filled in."""
+    """`problem` is the reason if no broker could be queried; then only `nodes` is filled in.
+
+    `internal` are the partitions of topics such as __consumer_offsets, and `partitions` all others."""
 
     nodes: dict[int, str]
     controller: int = -1
     partitions: list[PartitionState] = field(default_factory=list)
     problem: str = ""
+    internal: list[PartitionState] = field(default_factory=list)
 
 
 def observe(cluster: LocalCluster) -> ClusterState:
@@ -56,19 +59,22 @@ def observe(cluster: LocalCluster) -> ClusterState:
     client = Client(Bootstrap(running, REQUEST_TIMEOUT_S, security))
     try:
         metadata = client.metadata(None)
-        return ClusterState(nodes, metadata.controller_id, _partitions(metadata, _end_offsets(client, metadata)))
+        of_users = [topic for topic in metadata.topics if not topic.is_internal]
+        internal = [topic for topic in metadata.topics if topic.is_internal]
+        partitions = _partitions(of_users, _end_offsets(client, of_users))
+        return ClusterState(nodes, metadata.controller_id, partitions, internal=_partitions(internal, {}))
     except (ClientError, KafkaError, ProtocolError) as error:
         return ClusterState(nodes, problem=f"no broker responds: {error}")
     finally:
         client.close()
 
 
-def _end_offsets(client: Client, metadata: MetadataResponse) -> dict[TopicPartition, int]:
+def _end_offsets(client: Client, topics: list[MetadataResponseTopic]) -> dict[TopicPartition, int]:
     led = [
         (topic.name or "", partition.partition_index)
-        for topic in metadata.topics
+        for topic in topics
         for partition in topic.partitions
-        if not topic.is_internal and partition.leader_id >= 0
+        if partition.leader_id >= 0
     ]
     try:
         return end_offsets(client, led)
@@ -76,9 +82,8 @@ def _end_offsets(client: Client, metadata: MetadataResponse) -> dict[TopicPartit
         return {}  # a leader has just stopped; the next refresh finds the new one
 
 
-def _partitions(metadata: MetadataResponse, ends: dict[TopicPartition, int]) -> list[PartitionState]:
-    """Sorted by topic, with internal topics last."""
-    topics = sorted(metadata.topics, key=lambda topic: (topic.is_internal, topic.name or ""))
+def _partitions(topics: list[MetadataResponseTopic], ends: dict[TopicPartition, int]) -> list[PartitionState]:
+    """Sorted by topic."""
     return [
         PartitionState(
             topic.name or "",
@@ -89,6 +94,6 @@ def _partitions(metadata: MetadataResponse, ends: dict[TopicPartition, int]) -> 
             len(partition.replica_nodes),
             ends.get((topic.name or "", partition.partition_index)),
         )
-        for topic in topics
+        for topic in sorted(topics, key=lambda topic: topic.name or "")
         for partition in sorted(topic.partitions, key=lambda partition: partition.partition_index)
     ]

@@ -9,8 +9,7 @@ The nodes are forked from this process, so the program is loaded only once. On m
 system's libraries may crash in a forked process. Each node shuts down when its parent exits, for whatever reason: it
 then reads the end of file from a pipe that the parent held open.
 
-This process keeps every port of the cluster bound, but does not listen on it. So no other program can take the port of
-a node that is stopped, and clients of such a node are refused immediately.
+This process keeps every port of the cluster bound (local_ports.py).
 """
 
 from __future__ import annotations
@@ -21,7 +20,6 @@ import logging
 import os
 import select
 import signal
-import socket
 import sys
 import threading
 import time
@@ -30,21 +28,24 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from millstream.broker.cli.local_ports import HttpPorts, ReservedPorts
 from millstream.broker.cli.node_log import log_to_stderr
-from millstream.broker.cli.output import counted
+from millstream.broker.cli.output import counted, os_error_text
 from millstream.broker.client.errors import ClientError
-from millstream.broker.config import BrokerConfig
-from millstream.broker.config.properties import read_properties_file
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config.properties import escape_value, read_properties_file
 from millstream.broker.platform.data_directory import write_private
+from millstream.wal import StorageError
 
 if TYPE_CHECKING:
     from millstream.broker.cli.local_security import LocalSecurity
 
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
-REGISTRY_ENABLE, REGISTRY_PORT = "schema.registry.enable", "schema.registry.port"
-REGISTRY_FIRST_PORT = 8081
-CONSOLE_PORT, CONSOLE_FIRST_PORT = "admin.port", 9644
+PLAN_FILE = "cluster.json"
+# What a node writes to its parent, once: that it is ready, or that it refuses the start, and then why.
+READY, REFUSED = b"R", b"E"
+REPORT_BYTES_MAX = 4096
 # Exists in clusters that were started with `--secure`.
 SECURITY_DIRECTORY = "security"
 # Upper limit of the file descriptors that a forked node closes.
@@ -73,7 +74,7 @@ class LocalCluster:
 
     `first_port` 0 means any free ports. An existing `directory` keeps its ports; `first_port` is then ignored.
     If `is_secure`, the cluster has TLS and logins, with certificates and users in `directory`. If `has_console`, each
-    node has a console, unless the settings choose its port.
+    node has a console. Raises ConfigError or ClientError before anything in `directory` has changed.
     `interrupt` is a file descriptor. When it becomes readable, `start` stops waiting and raises Interrupted.
     """
 
@@ -90,45 +91,27 @@ class LocalCluster:
     ) -> None:
         self.directory = directory
         self._interrupts = [] if interrupt is None else [interrupt]
-        self.plan, reserved = _plan(directory, node_count, first_port)
-        # By node id. Empty if the schema registry is off, or if the settings choose its port.
-        self._registry_ports: dict[int, int] = {}
-        if settings.get(REGISTRY_ENABLE) == "true" and REGISTRY_PORT not in settings:
-            first = REGISTRY_FIRST_PORT if first_port else 0
-            sockets = [_reserve(first and first + index) for index in range(node_count)]
-            ports = [each.getsockname()[1] for each in sockets]
-            self._registry_ports = dict(zip(self.node_ids, ports, strict=True))
-            reserved += sockets
-        self._console_ports: dict[int, int] = {}
-        if has_console and CONSOLE_PORT not in settings:
-            first = CONSOLE_FIRST_PORT if first_port else 0
-            sockets = [_reserve_if_free(first and first + index) for index in range(node_count)]
-            ports = [each.getsockname()[1] for each in sockets]
-            self._console_ports = dict(zip(self.node_ids, ports, strict=True))
-            reserved += sockets
-        if sys.platform != "linux":
-            # Other systems do not let a node listen on a port that is bound here.
-            for each in reserved:
-                each.close()
-        self._reserved = reserved
         self._settings = dict(settings)
-        # Imported late: most clusters do not need it.
-        self.security: LocalSecurity | None = None
-        has_security = (directory / SECURITY_DIRECTORY).exists()
-        if is_secure and not has_security and any(self._has_data(node) for node in self.plan):
-            # The users are created together with the cluster.
-            raise ClientError(
-                f"the cluster in {directory} has no logins, and --secure cannot add them: choose another directory "
-                "with --data"
-            )
-        if is_secure or has_security:
-            from millstream.broker.cli.local_security import LocalSecurity
-
-            self.security = LocalSecurity(directory)
         self._running: dict[int, _Process] = {}
         self._paused: set[int] = set()
-        for node in self.plan:
-            self._write_properties(node)
+        self._reserved = ReservedPorts()
+        try:
+            self.plan = _plan(directory, node_count, first_port, self._reserved)
+            self.security = self._security(is_secure=is_secure)
+            config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+            self._http_ports = HttpPorts(
+                config,
+                self._reserved,
+                chosen=settings.keys(),
+                node_count=node_count,
+                uses_usual_ports=bool(first_port),
+                has_console=has_console,
+            )
+        except BaseException:
+            self._reserved.close()
+            raise
+        self._reserved.hand_over()
+        self._write_files()
 
     @property
     def bootstrap(self) -> str:
@@ -137,12 +120,12 @@ class LocalCluster:
     @property
     def schema_registry(self) -> str:
         """The addresses of all schema registries, as their clients take them. Empty if there are none."""
-        return ",".join(f"http://127.0.0.1:{port}" for port in self._registry_ports.values())
+        return ",".join(self._http_ports.registry_urls)
 
     @property
     def consoles(self) -> list[str]:
         """The address of each node's console. Each one shows the whole cluster."""
-        return [f"http://127.0.0.1:{port}" for port in self._console_ports.values()]
+        return self._http_ports.console_urls
 
     @property
     def node_ids(self) -> list[int]:
@@ -162,12 +145,29 @@ class LocalCluster:
         return self.state_of(node_id).startswith("running")
 
     def start(self, node_ids: Sequence[int]) -> None:
-        """Start nodes and wait until they are ready. Raises ClientError, with the end of the log, if one fails."""
+        """Start nodes and wait until they are ready. Raises ClientError as soon as one fails."""
         self.launch(node_ids)
         deadline = time.monotonic() + READY_TIMEOUT_S
-        for node_id in node_ids:
-            if not self._running[node_id].wait_until_ready(deadline, self._interrupts):
-                raise ClientError(f"node {node_id} did not start. The end of its log:\n{self.log_tail(node_id)}")
+        starting = {self._running[node_id].reports: node_id for node_id in node_ids}
+        while starting:
+            wait_s = max(0.0, deadline - time.monotonic())
+            readable, _, _ = select.select([*starting, *self._interrupts], [], [], wait_s)
+            if not readable:
+                raise self._not_started(min(starting.values()), f"it was not ready after {READY_TIMEOUT_S:g} s")
+            if starting.keys().isdisjoint(readable):
+                raise Interrupted("interrupted while nodes were starting")
+            for reports in starting.keys() & readable:
+                node_id, report = starting.pop(reports), os.read(reports, REPORT_BYTES_MAX)
+                if report.startswith(REFUSED):
+                    raise ClientError(f"node {node_id} did not start: {report[1:].decode(errors='replace')}")
+                if not report:
+                    raise self._not_started(node_id, "its process has ended")
+
+    def _not_started(self, node_id: int, reason: str) -> ClientError:
+        path = self.log_path(node_id)
+        lines = path.read_text(errors="replace").splitlines() if path.exists() else []
+        last = f". Its log {path} ends with: {lines[-1]}" if lines else ""
+        return ClientError(f"node {node_id} did not start: {reason}{last}")
 
     def launch(self, node_ids: Sequence[int]) -> None:
         """Start nodes without waiting. They become ready when a majority of all nodes runs."""
@@ -188,6 +188,10 @@ class LocalCluster:
         for process in stopping.values():
             process.wait_until_exited(deadline)
 
+    def close(self) -> None:
+        """Release the ports. The end of this process does that, too."""
+        self._reserved.close()
+
     def pause(self, node_id: int) -> None:
         if node_id in self._running:
             self._running[node_id].send(signal.SIGSTOP)
@@ -201,10 +205,6 @@ class LocalCluster:
     def log_path(self, node_id: int) -> Path:
         return self._path(node_id) / "node.log"
 
-    def log_tail(self, node_id: int) -> str:
-        path = self.log_path(node_id)
-        return path.read_text(errors="replace")[-2000:] if path.exists() else "(the log is empty)"
-
     def data_directory(self, node_id: int) -> Path:
         return self._path(node_id) / "data"
 
@@ -214,33 +214,54 @@ class LocalCluster:
     def _has_data(self, node: NodePlan) -> bool:
         return self.data_directory(node.node_id).exists()
 
-    def _write_properties(self, node: NodePlan) -> None:
-        settings = {
+    def _security(self, *, is_secure: bool) -> LocalSecurity | None:
+        has_security = (self.directory / SECURITY_DIRECTORY).exists()
+        if is_secure and not has_security and any(self._has_data(node) for node in self.plan):
+            # The users are created together with the cluster.
+            raise ClientError(
+                f"the cluster in {self.directory} has no logins, and --secure cannot add them: choose another "
+                "directory with --data"
+            )
+        if not (is_secure or has_security):
+            return None
+        # Imported late: most clusters do not need it.
+        from millstream.broker.cli.local_security import LocalSecurity
+
+        return LocalSecurity(self.directory)
+
+    def _settings_of(self, node: NodePlan) -> dict[str, str]:
+        return {
             "node.id": str(node.node_id),
             "process.roles": "broker,controller",
             "listeners": f"PLAINTEXT://127.0.0.1:{node.client_port},CONTROLLER://127.0.0.1:{node.controller_port}",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.voters": ",".join(f"{n.node_id}@127.0.0.1:{n.controller_port}" for n in self.plan),
-            "log.dirs": str((self._path(node.node_id) / "data").resolve()),
+            "log.dirs": str(self.data_directory(node.node_id).resolve()),
             "min.insync.replicas": str(min(3, len(self.plan)) // 2 + 1),
             **({} if self.security is None else self.security.node_settings(node.client_port, node.controller_port)),
             **self._settings,
         }
-        if node.node_id in self._registry_ports:
-            settings[REGISTRY_PORT] = str(self._registry_ports[node.node_id])
-        if node.node_id in self._console_ports:
-            settings[CONSOLE_PORT] = str(self._console_ports[node.node_id])
-        BrokerConfig.from_properties(settings)
-        path = self._path(node.node_id)
-        path.mkdir(parents=True, exist_ok=True)
+
+    def _write_files(self) -> None:
+        self.directory.mkdir(parents=True, exist_ok=True)
+        if not (self.directory / PLAN_FILE).exists():
+            nodes = [[node.node_id, node.client_port, node.controller_port] for node in self.plan]
+            (self.directory / PLAN_FILE).write_text(json.dumps({"nodes": nodes}) + "\n")
         if self.security is not None:
-            self.security.add_users(path / "data")
-        write_private(path / "node.properties", "".join(f"{key}={value}\n" for key, value in settings.items()))
+            self.security.write_files()
+        for index, node in enumerate(self.plan):
+            settings = self._settings_of(node) | self._http_ports.settings_of(index)
+            path = self._path(node.node_id)
+            path.mkdir(exist_ok=True)
+            if self.security is not None:
+                self.security.add_users(path / "data")
+            lines = [f"{key}={escape_value(value)}\n" for key, value in settings.items()]
+            write_private(path / "node.properties", "".join(lines))
 
 
-def _plan(directory: Path, node_count: int, first_port: int) -> tuple[list[NodePlan], list[socket.socket]]:
-    """The nodes with their ports, and the sockets that reserve these ports."""
-    path = directory / "cluster.json"
+def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedPorts) -> list[NodePlan]:
+    """The nodes with their ports. An existing cluster keeps its ports."""
+    path = directory / PLAN_FILE
     if path.exists():
         known = [NodePlan(*entry) for entry in json.loads(path.read_text())["nodes"]]
         if len(known) != node_count:
@@ -248,42 +269,13 @@ def _plan(directory: Path, node_count: int, first_port: int) -> tuple[list[NodeP
                 f"{directory} contains a cluster of {counted(len(known), 'node')}; start it with --nodes {len(known)}, "
                 "or give another directory with --data"
             )
-        return known, [_reserve(port) for node in known for port in (node.client_port, node.controller_port)]
+        for node in known:
+            for port in (node.client_port, node.controller_port):
+                reserved.reserve(port, f"start a new cluster in another directory than {directory}")
+        return known
     wanted = range(first_port, first_port + 2 * node_count) if first_port else [0] * (2 * node_count)
-    reserved = [_reserve(port) for port in wanted]
-    ports = [each.getsockname()[1] for each in reserved]
-    plan = [NodePlan(number + 1, ports[number], ports[node_count + number]) for number in range(node_count)]
-    directory.mkdir(parents=True, exist_ok=True)
-    path.write_text(json.dumps({"nodes": [[n.node_id, n.client_port, n.controller_port] for n in plan]}) + "\n")
-    return plan, reserved
-
-
-def _reserve(port: int) -> socket.socket:
-    """Bind a port without listening. 0 means any free port.
-
-    A node can still listen on the port, because both sockets have SO_REUSEADDR. Linux allows that as long as only one
-    of them listens.
-    """
-    reserved = socket.socket()
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    try:
-        reserved.bind(("127.0.0.1", port))
-    except OSError:
-        reserved.close()
-        raise ClientError(f"port {port} is in use; stop the program that uses it, or give another --port") from None
-    return reserved
-
-
-def _reserve_if_free(port: int) -> socket.socket:
-    """`port`, or any free one if another program uses it, or another cluster has reserved it."""
-    reserved = socket.socket()
-    try:
-        reserved.bind(("127.0.0.1", port))
-    except OSError:
-        reserved.bind(("127.0.0.1", 0))
-    # Not before, because two clusters could then reserve the same port. From now on, a node can listen on it.
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    return reserved
+    ports = [reserved.reserve(port, "give another --port") for port in wanted]
+    return [NodePlan(number + 1, ports[number], ports[node_count + number]) for number in range(node_count)]
 
 
 class _Process:
@@ -301,16 +293,9 @@ class _Process:
             _run(properties, config, log_path, ready_writer, parent_reader)
         os.close(ready_writer)
         os.close(parent_reader)
-        self._ready_reader = ready_reader
+        # Has READY or REFUSED, or ends with the process.
+        self.reports = ready_reader
         self._status: int | None = None
-
-    def wait_until_ready(self, deadline: float, interrupts: Sequence[int]) -> bool:
-        """Raises Interrupted if one of the file descriptors `interrupts` becomes readable before the node is ready."""
-        wait_s = max(0.0, deadline - time.monotonic())
-        readable, _, _ = select.select([self._ready_reader, *interrupts], [], [], wait_s)
-        if readable and self._ready_reader not in readable:
-            raise Interrupted("interrupted while nodes were starting")
-        return bool(readable) and os.read(self._ready_reader, 1) == b"R"
 
     def poll(self) -> int | None:
         """The exit status, or None while the process runs."""
@@ -335,7 +320,7 @@ class _Process:
 
     def _set_exited(self, status: int) -> None:
         self._status = os.waitstatus_to_exitcode(status)
-        os.close(self._ready_reader)
+        os.close(self.reports)
         os.close(self._parent_writer)
 
 
@@ -374,14 +359,20 @@ def run_loaded_node() -> None:
 
 def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
     status = 1
+    logger = logging.getLogger("millstream")
     try:
         log_to_stderr("INFO")
         threading.Thread(target=_stop_when_parent_exits, args=(parent_reader,), daemon=True).start()
-        from millstream.broker.node.process import run_node
+        from millstream.broker.node.process import REFUSALS, run_node
 
-        status = run_node(config, on_ready=lambda node: _report_ready(ready_writer))
+        try:
+            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer))
+        except (*REFUSALS, ClientError, ConfigError, StorageError, OSError) as error:
+            reason = os_error_text(error) if isinstance(error, OSError) else str(error)
+            logger.error("%s", reason)
+            os.write(ready_writer, (REFUSED + reason.encode(errors="replace"))[:REPORT_BYTES_MAX])
     except BaseException:
-        logging.getLogger("millstream").exception("The node failed.")
+        logger.exception("The node failed.")
     finally:
         os._exit(status)
 
@@ -406,7 +397,7 @@ def _resume_when_parent_exits() -> None:
 
 
 def _report_ready(ready_writer: int) -> None:
-    os.write(ready_writer, b"R")
+    os.write(ready_writer, READY)
 
 
 def _stop_when_parent_exits(parent_reader: int) -> None:

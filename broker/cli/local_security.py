@@ -28,17 +28,24 @@ PASSWORD_BYTES = 15
 
 
 class LocalSecurity:
-    """Creates what is missing in `directory`. A restarted cluster keeps its certificates and passwords."""
+    """A restarted cluster keeps its certificates and passwords."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = (directory / "security").resolve()
         self.client_settings = self._directory / "client.properties"
-        path = self._directory / "passwords.json"
-        if not path.exists():
+        self._passwords_path = self._directory / "passwords.json"
+        self._passwords: dict[str, str] = (
+            json.loads(self._passwords_path.read_text())
+            if self._passwords_path.exists()
+            else {user: secrets.token_urlsafe(PASSWORD_BYTES) for user in (CLIENT, NODE)}
+        )
+
+    def write_files(self) -> None:
+        """Create what is missing."""
+        if not self._passwords_path.exists():
             self._directory.mkdir(parents=True, exist_ok=True)
             _make_certificates(self._directory)
-            write_private(path, json.dumps({user: secrets.token_urlsafe(PASSWORD_BYTES) for user in (CLIENT, NODE)}))
-        self._passwords: dict[str, str] = json.loads(path.read_text())
+            write_private(self._passwords_path, json.dumps(self._passwords))
         lines = {
             "security.protocol": "SASL_SSL",
             "sasl.mechanism": MECHANISM,

@@ -50,6 +50,11 @@ def show_result(value: Any, message: str, *, as_json: bool) -> None:
         say(message)
 
 
+def os_error_text(error: OSError) -> str:
+    message = error.strerror or str(error)
+    return f"{error.filename}: {message}" if error.filename else message
+
+
 def raise_all(failures: Sequence[KafkaError]) -> None:
     """Raise the first of these errors, if there is one, after the others were printed."""
     for failure in failures[1:]:

@@ -129,10 +129,7 @@ def run_and_exit(
     # Garbage collection during the imports below would find nothing to free. run_node enables it again.
     gc.disable()
     # Imported late, so that a configuration error is reported without waiting for these imports.
-    from millstream.broker.metadata import UnknownMetadata
-    from millstream.broker.metadata_log import WrongDirectory
-    from millstream.broker.node.process import end_process, run_node
-    from millstream.broker.platform.data_directory import DirectoryInUse
+    from millstream.broker.node.process import REFUSALS, end_process, run_node
 
     try:
         status = run_node(
@@ -144,7 +141,7 @@ def run_and_exit(
             on_joined=on_joined,
             on_checked=on_checked,
         )
-    except (DirectoryInUse, UnknownMetadata, WrongDirectory) as error:
+    except REFUSALS as error:
         raise ClientError(str(error)) from None
     end_process(status)
 
@@ -174,10 +171,10 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
         return
     print(f"Millstream is ready.\n  bootstrap   {bootstrap}\n  data        {directory}\n  durability  {guarantee}")
     print(f"  parsers     {describe_parsers()}")
-    if started.console:
-        print(f"  console     {console_text(config, started.console, in_container=IMAGE_VARIABLE in os.environ)}")
+    in_container = IMAGE_VARIABLE in os.environ
+    print(f"  console     {console_text(config, started.console, in_container=in_container)}")
     if started.schema_registry:
-        print(f"  schemas     {started.schema_registry}")
+        print(f"  schemas     {registry_text(config, started.schema_registry, in_container=in_container)}")
     sys.stdout.flush()
     # The Docker image sets it to the words that tools for Kafka wait for.
     message = os.environ.get("MILLSTREAM_READY_MESSAGE")
@@ -186,17 +183,44 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
 
 
 def console_text(config: BrokerConfig, address: str, *, in_container: bool) -> str:
-    """Where and how people open the console."""
-    from millstream.broker.admin.console_access import needs_login
+    """Where and how people open the console, or how they get one."""
+    if not address and config.admin_port < 0:
+        from millstream.broker.cli.health import DEFAULT_PORT
 
-    if not needs_login(config):
-        return address
+        setting = f"KAFKA_ADMIN_PORT={DEFAULT_PORT}" if in_container else f"--set admin.port={DEFAULT_PORT}"
+        return f"off; {setting} turns it on, with health checks and metrics"
+    from millstream.broker.admin.console_access import needs_login, why_no_console
+
+    if not address:
+        return why_no_console(config)
     if in_container and is_loopback(config.admin_host):
+        if not needs_login(config):
+            return (
+                "only from inside of this container; KAFKA_ADMIN_HOST=0.0.0.0 and "
+                "KAFKA_ADMIN_CONSOLE_REMOTE_ENABLE=true open it"
+            )
         return (
             "only from inside of this container, because passwords would cross the network. With a listener that has "
             "TLS, set KAFKA_ADMIN_HOST=0.0.0.0 and KAFKA_ADMIN_SSL_ENABLE=true to open it"
         )
-    return f"{address}  (log in as a user of this cluster)"
+    notes = [_if_published(address)] if in_container else []
+    if needs_login(config):
+        notes.append("log in as a user of this cluster")
+    return f"{address}  ({'; '.join(notes)})" if notes else address
+
+
+def registry_text(config: BrokerConfig, address: str, *, in_container: bool) -> str:
+    """Where clients find the schema registry."""
+    if not in_container:
+        return address
+    if is_loopback(config.schema_registry_host):
+        return f"{address}  (only from inside of this container; KAFKA_SCHEMA_REGISTRY_HOST=0.0.0.0 opens it)"
+    return f"{address}  ({_if_published(address)})"
+
+
+def _if_published(address: str) -> str:
+    """A container cannot know which of its ports are published."""
+    return f"if port {address.rpartition(':')[2]} is published"
 
 
 def _print_stopping(number: signal.Signals) -> None:

@@ -84,6 +84,11 @@ def _split(line: str) -> tuple[str, str]:
     return key, rest
 
 
+def escape_value(value: str) -> str:
+    """`value` as a properties file has it."""
+    return value.replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r")
+
+
 def unescape_variable(value: str) -> str:
     """Replace the escapes in an environment variable, which Kafka's images write into a properties file.
 

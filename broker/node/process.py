@@ -18,8 +18,11 @@ from types import FrameType
 from typing import Any, NoReturn
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.metadata import UnknownMetadata
+from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
 from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
 from millstream.broker.platform.service_manager import READY, STOPPING, Reports, ServiceManager
 
@@ -28,6 +31,8 @@ logger = logging.getLogger(__name__)
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DIAGNOSTICS = signal.SIGUSR1
 STDERR = 2
+# A node raises these if it must not use its data directory. Their messages are for the user.
+REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
 
 # mallopt(3), by the numbers of glibc's <malloc.h>.
 _M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD = -1, -2, -3

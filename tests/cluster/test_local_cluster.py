@@ -17,6 +17,7 @@ from support.processes.console_client import ConsoleClient
 from support.processes.ended import wait_until_ended
 from support.processes.ports import free_run_of_ports
 
+from millstream.broker.cli.app import run
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import Unreachable
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -117,6 +118,17 @@ def test_node_without_a_majority_names_the_nodes_that_are_missing(running: Runni
 
     while not is_node_2_ready():
         time.sleep(POLL_S)  # polls another process until the test's timeout
+
+
+def test_internal_topics_are_summarised_in_one_line(running: Running) -> None:
+    for arguments in ("topics create orders", "groups reset-offsets billing -t orders --to-earliest --execute"):
+        assert run([*arguments.split(), "-b", running.ready["bootstrap"]]) == 0
+    screen = running.directory.with_suffix(".errors")
+
+    while "internal topics: 50 partitions" not in screen.read_text():
+        assert "__consumer_offsets" not in screen.read_text()
+        time.sleep(POLL_S)  # polls another process until the test's timeout
+    assert "orders-0: leader" in screen.read_text()
 
 
 def test_nodes_exit_when_the_process_that_started_them_is_killed(running: Running) -> None:

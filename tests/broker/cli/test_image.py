@@ -1,13 +1,16 @@
 """What the Docker image does with the environment variables of other images."""
 
 import pytest
+import yaml
+from style.source_files import ROOT
 
 from millstream.broker.cli.image import image_settings
-from millstream.broker.cli.serve import ServeOptions, console_text
+from millstream.broker.cli.serve import ServeOptions, console_text, registry_text
 from millstream.broker.cluster import read_first_users
 from millstream.broker.config import ConfigError, load_config
 from millstream.wal import OsFilesystem
 
+OPEN_CONSOLE = ["admin.host=0.0.0.0", "admin.console.remote.enable=true"]
 AUTHORIZER = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 # As in the compose files of Bitnami's README.
 BITNAMI = {
@@ -110,12 +113,43 @@ def test_console_is_public_only_if_the_kafka_port_gives_the_same_rights_without_
 @pytest.mark.parametrize(
     ("settings", "in_container", "text"),
     [
-        (["listeners=PLAINTEXT://:9092"], True, "http://127.0.0.1:9644"),
+        ([], False, "http://127.0.0.1:9644"),
+        (OPEN_CONSOLE, True, "http://127.0.0.1:9644  (if port 9644 is published)"),
+        ([], True, "only from inside of this container"),
         ([AUTHORIZER], False, "http://127.0.0.1:9644  (log in as a user of this cluster)"),
         ([AUTHORIZER], True, "only from inside of this container"),
-        ([AUTHORIZER, "admin.host=0.0.0.0"], True, "http://127.0.0.1:9644  (log in as a user of this cluster)"),
+        ([AUTHORIZER, "admin.host=0.0.0.0"], True, "http://127.0.0.1:9644  (if port 9644 is published; log in as a"),
     ],
 )
 def test_start_prints_a_console_address_that_opens(settings, in_container, text):
     config = load_config(config_file=None, environ={}, settings=settings)
     assert console_text(config, "http://127.0.0.1:9644", in_container=in_container).startswith(text)
+
+
+@pytest.mark.parametrize(
+    ("settings", "in_container", "advice"),
+    [
+        ([], False, "--set admin.port=9644"),
+        ([], True, "KAFKA_ADMIN_PORT=9644"),
+        (["admin.port=9644", "admin.host=0.0.0.0"], False, "Set admin.ssl.enable=true or admin.host=127.0.0.1"),
+    ],
+)
+def test_start_without_a_console_says_how_to_get_one(settings, in_container, advice):
+    assert advice in console_text(load_config(settings=settings), "", in_container=in_container)
+
+
+@pytest.mark.parametrize(
+    ("host", "note"), [("127.0.0.1", "KAFKA_SCHEMA_REGISTRY_HOST=0.0.0.0"), ("0.0.0.0", "if port 8081 is published")]
+)
+def test_container_says_what_its_registry_needs_to_be_reached(host, note):
+    config = load_config(settings=["schema.registry.enable=true", f"schema.registry.host={host}"])
+    assert note in registry_text(config, f"http://{host}:8081", in_container=True)
+
+
+@pytest.mark.parametrize("name", ["compose.yaml", "compose-cluster.yaml"])
+def test_compose_file_publishes_the_ports_that_its_nodes_print(name):
+    for service in yaml.safe_load((ROOT / "docker" / name).read_text())["services"].values():
+        environment, published = service["environment"], service["ports"]
+        console = environment.get("KAFKA_ADMIN_PORT", "9644")
+        assert f"127.0.0.1:{console}:{console}" in published
+        assert f"{environment['KAFKA_ADVERTISED_LISTENERS'].rpartition('localhost:')[2]}:9092" in published

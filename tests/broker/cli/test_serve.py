@@ -38,7 +38,7 @@ def test_serve_prints_address_and_guarantee_and_stops_on_ctrl_c(tmp_path: Path) 
     command += ["--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "zookeeper.connect=x"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
-        lines = [process.stdout.readline() for _ in range(5)]
+        lines = [process.stdout.readline() for _ in range(6)]
         process.send_signal(signal.SIGINT)
         _, errors = process.communicate(timeout=WAIT_S)
     assert lines[0] == "Millstream is ready.\n"
@@ -47,6 +47,7 @@ def test_serve_prints_address_and_guarantee_and_stops_on_ctrl_c(tmp_path: Path) 
     assert lines[2].split() == ["data", directory]
     assert "acknowledged records are on disk" in lines[3]
     assert lines[4].split(maxsplit=1) == ["parsers", f"{describe_parsers()}\n"]
+    assert lines[5].startswith("  console     off; --set admin.port=9644 turns it on")
     assert process.returncode == 0, errors
     assert "zookeeper.connect" in errors
     assert "Press Ctrl-C again to stop immediately" in errors

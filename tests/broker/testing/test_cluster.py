@@ -150,9 +150,9 @@ def test_invalid_setting_is_named() -> None:
         millstream.Cluster(settings={"num.partitions": "many"}).start()
 
 
-def test_node_that_cannot_start_shows_the_end_of_its_log(tmp_path: Path) -> None:
+def test_node_that_cannot_start_says_why_in_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(millstream.ClusterError, match=r"node 1 did not start(.|\n)*is a file"):
+    with pytest.raises(millstream.ClusterError, match=r"node 1 did not start: .*is a file"):
         millstream.Cluster(settings={"log.dirs": tmp_path / "file"}).start()
 
 

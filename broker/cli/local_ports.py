@@ -1,0 +1,141 @@
+"""The ports of a cluster on this machine.
+
+All nodes get the same settings, but each needs its own port for every HTTP server:
+
+| the setting is | node 1 | node 2 | node 3 |
+|---|---|---|---|
+| N | N | N + 1 | N + 2 |
+| 0 | any free port | any free port | any free port |
+| not set | the usual port | the ports after it, but not that of Kafka Connect | |
+
+A reserved port is bound, but nobody listens on it. So no other program can take the port of a node that is stopped, and
+clients of such a node are refused immediately.
+"""
+
+from __future__ import annotations
+
+import socket
+import sys
+from collections.abc import Collection
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.config import BrokerConfig, ConfigError, host_and_port, local_host
+
+REGISTRY_PORT, CONSOLE_PORT, CONTROL_PORT = "schema.registry.port", "admin.port", "test.control.port"
+CONSOLE_FIRST_PORT = 9644
+CONNECT_PORT = 8083
+PORT_MAX = 65535
+
+
+class ReservedPorts:
+    """Keeps ports bound for as long as it exists."""
+
+    def __init__(self) -> None:
+        self._sockets: dict[int, socket.socket] = {}
+
+    def reserve(self, port: int, advice: str) -> int:
+        """0 means any free port. Raises ClientError, which ends with `advice`, if the port is in use.
+
+        A node can still listen on the port, because both sockets have SO_REUSEADDR. Linux allows that as long as only
+        one of them listens."""
+        if port in self._sockets:
+            raise ClientError(f"this cluster would use port {port} twice; {advice}")
+        reserved = socket.socket()
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            reserved.bind(("127.0.0.1", port))
+        except OSError:
+            reserved.close()
+            raise ClientError(f"port {port} is in use; stop the program that uses it, or {advice}") from None
+        return self._keep(reserved)
+
+    def reserve_if_free(self, port: int) -> int:
+        """`port`, or any free one if another program uses it, or another cluster has reserved it."""
+        reserved = socket.socket()
+        try:
+            reserved.bind(("127.0.0.1", port))
+        except OSError:
+            reserved.bind(("127.0.0.1", 0))
+        # Not before, because two clusters could then reserve the same port. From now on, a node can listen on it.
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        return self._keep(reserved)
+
+    def _keep(self, reserved: socket.socket) -> int:
+        port: int = reserved.getsockname()[1]
+        self._sockets[port] = reserved
+        return port
+
+    def hand_over(self) -> None:
+        """Call it before nodes start. Only Linux lets a node listen on a port that is bound here."""
+        if sys.platform != "linux":
+            self.close()
+
+    def close(self) -> None:
+        for each in self._sockets.values():
+            each.close()
+
+
+class HttpPorts:
+    """Reserves the ports of the HTTP servers. `chosen` are the keys that the user has set.
+
+    Without `uses_usual_ports`, the servers without a chosen port get any free one. If `has_console`, each node has an
+    admin port, unless the user turns it off. Raises ClientError if a port is in use."""
+
+    def __init__(
+        self,
+        config: BrokerConfig,
+        reserved: ReservedPorts,
+        *,
+        chosen: Collection[str],
+        node_count: int,
+        uses_usual_ports: bool,
+        has_console: bool,
+    ) -> None:
+        self._config = config
+        # The port of each node, by setting.
+        self._ports: dict[str, list[int]] = {}
+        first_ports = {CONSOLE_PORT: config.admin_port}
+        if config.test_control_port > 0:  # with 0, each node reports its port in a file
+            first_ports[CONTROL_PORT] = config.test_control_port
+        if config.schema_registry_enable:
+            first_ports[REGISTRY_PORT] = config.schema_registry_port
+        for key, first in first_ports.items():
+            if key in chosen and first >= 0:
+                self._reserve(reserved, key, _following(key, first, node_count))
+        if config.schema_registry_enable and REGISTRY_PORT not in chosen:
+            usual = usual_registry_ports(config.schema_registry_port, node_count)
+            self._reserve(reserved, REGISTRY_PORT, usual if uses_usual_ports else [0] * node_count)
+        if has_console and CONSOLE_PORT not in chosen:
+            wanted = _following(CONSOLE_PORT, CONSOLE_FIRST_PORT if uses_usual_ports else 0, node_count)
+            self._ports[CONSOLE_PORT] = [reserved.reserve_if_free(port) for port in wanted]
+
+    def _reserve(self, reserved: ReservedPorts, key: str, wanted: list[int]) -> None:
+        self._ports[key] = [reserved.reserve(port, f"give the first node another {key}") for port in wanted]
+
+    def settings_of(self, index: int) -> dict[str, str]:
+        """`index` is the place of the node in the cluster."""
+        return {key: str(ports[index]) for key, ports in self._ports.items()}
+
+    @property
+    def registry_urls(self) -> list[str]:
+        config = self._config
+        return self._urls(REGISTRY_PORT, config.schema_registry_host, uses_tls=config.schema_registry_ssl_enable)
+
+    @property
+    def console_urls(self) -> list[str]:
+        return self._urls(CONSOLE_PORT, self._config.admin_host, uses_tls=self._config.admin_ssl_enable)
+
+    def _urls(self, key: str, host: str, *, uses_tls: bool) -> list[str]:
+        scheme = "https" if uses_tls else "http"
+        return [f"{scheme}://{host_and_port(local_host(host), port)}" for port in self._ports.get(key, [])]
+
+
+def usual_registry_ports(first: int, node_count: int) -> list[int]:
+    """The node that would get the port of Kafka Connect gets the one after those of the others."""
+    return [first + node_count if port == CONNECT_PORT else port for port in range(first, first + node_count)]
+
+
+def _following(key: str, first: int, node_count: int) -> list[int]:
+    if first + node_count - 1 > PORT_MAX:
+        raise ConfigError(f"{key}={first} is too high: the other nodes use the ports after it", key=key)
+    return [first and first + index for index in range(node_count)]
