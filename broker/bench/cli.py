@@ -25,7 +25,15 @@ CommandConfig = Annotated[
         help="Client settings for TLS and the login, in the format of Kafka's client.properties.",
     ),
 ]
-Topic = Annotated[str, typer.Option("--topic", "-t", envvar="KAFKA_TOPIC", help="Topic to write to or to read.")]
+Topic = Annotated[
+    str | None,
+    typer.Option(
+        "--topic",
+        "-t",
+        envvar="KAFKA_TOPIC",
+        help="Topic to write to or to read. It is kept. Default: a temporary one.",
+    ),
+]
 Concurrency = Annotated[
     int,
     typer.Option(
@@ -59,9 +67,12 @@ RecordsPerRequest = Annotated[
 PartitionsPerRequest = Annotated[int, typer.Option("--partitions-per-request", help="Partitions in a produce request.")]
 Processes = Annotated[int, typer.Option("--processes", help="Number of load generator processes.")]
 CompressionType = Annotated[str, typer.Option("--compression", help="none, gzip, snappy, lz4 or zstd.")]
-Partitions = Annotated[int, typer.Option("--partitions", "-p", help="Partitions of the topic, if it is created.")]
+Partitions = Annotated[
+    int | None, typer.Option("--partitions", "-p", help="Partitions of a new topic. Default: one for each broker.")
+]
 ReplicationFactor = Annotated[
-    int, typer.Option("--replication-factor", "-r", help="Replicas of the topic, if it is created.")
+    int | None,
+    typer.Option("--replication-factor", "-r", help="Replicas of a new topic. Default: as the cluster chooses."),
 ]
 TopicConfig = Annotated[
     list[str] | None,
@@ -86,7 +97,9 @@ PrometheusPort = Annotated[
 CsvOutput = Annotated[
     str | None, typer.Option("--csv-output", metavar="FILE", help="Append the result to this CSV file.")
 ]
-JsonOutput = Annotated[str | None, typer.Option("--json-output", metavar="FILE", help="Write the result to this file.")]
+JsonOutput = Annotated[
+    str | None, typer.Option("--json-output", metavar="FILE", help="Write the result as JSON to this file.")
+]
 Report = Annotated[
     str | None, typer.Option("--report", metavar="DIR", help="Write an HTML report with charts to this directory.")
 ]
@@ -143,7 +156,9 @@ Header = Annotated[
 CreateTopic = Annotated[
     bool, typer.Option("--create-topic", help="Fail if the topic exists. Default: use an existing topic.")
 ]
-DeleteTopicAfter = Annotated[bool, typer.Option("--delete-topic-after", help="Delete the topic after the run.")]
+DeleteTopicAfter = Annotated[
+    bool, typer.Option("--delete-topic-after", help="Delete the topic after the run, even if it existed before.")
+]
 Validate = Annotated[
     bool, typer.Option("--validate/--no-validate", help="Read back all records, and count lost and duplicated ones.")
 ]
@@ -161,12 +176,13 @@ Verbose = Annotated[
     ),
 ]
 Quiet = Annotated[bool, typer.Option("--quiet", "-q", help="Do not show progress.")]
+Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 
 
 def bench(
     bootstrap_servers: BootstrapServers = "localhost:9092",
     command_config: CommandConfig = "",
-    topic: Topic = "millstream-bench",
+    topic: Topic = None,
     concurrency: Concurrency = 64,
     message_size: MessageSize = 1024,
     duration: Duration = "60s",
@@ -178,8 +194,8 @@ def bench(
     partitions_per_request: PartitionsPerRequest = 1,
     processes: Processes = 1,
     compression: CompressionType = "none",
-    partitions: Partitions = 1,
-    replication_factor: ReplicationFactor = 1,
+    partitions: Partitions = None,
+    replication_factor: ReplicationFactor = None,
     topic_config: TopicConfig = None,
     acks: Acks = "1",
     idempotent: Idempotent = False,
@@ -210,10 +226,11 @@ def bench(
     quiet: Quiet = False,
     payload_file: PayloadFile = "",
     header: Header = None,
+    as_json: Json = False,
 ) -> None:
     """Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.
 
-    The topic is created if it does not exist.
+    Without --topic, it creates a topic on all brokers, and removes it at the end.
 
     \b
     Examples:

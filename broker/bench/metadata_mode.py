@@ -102,7 +102,7 @@ class _SharedState:
         self.limit = options.message_count or _TOPICS_WITHOUT_LIMIT
         self.latencies_us: list[int] = []
         self.errors: dict[str, int] = {}
-        self.remaining_topics: list[str] = []  # topics that may exist and must be deleted at the end
+        self.remaining_topics: set[str] = set()  # topics that may exist and must be deleted at the end
         self.prefix = f"{options.topic}-{os.urandom(3).hex()}"
         self.stop = False
 
@@ -117,14 +117,16 @@ class _SharedState:
         with self.lock:
             self.latencies_us.append(latency_us)
             if still_exists:
-                self.remaining_topics.append(topic)
+                self.remaining_topics.add(topic)
+            else:
+                self.remaining_topics.discard(topic)
 
     def add_failure(self, topic: str, error: Exception) -> None:
         """Count an error by its error code if it has one, otherwise by its message."""
         name = str(int(error.code)) if isinstance(error, KafkaError) else str(error)
         with self.lock:
             self.errors[name] = self.errors.get(name, 0) + 1
-            self.remaining_topics.append(topic)
+            self.remaining_topics.add(topic)
 
     def reset(self) -> None:
         """Discard the results of the warm-up."""
@@ -139,21 +141,28 @@ def run_metadata(
     """Runs for --message-count topics or for --duration. Deletes all remaining topics at the end."""
     shared = _SharedState(options)
     workers = [_Worker(options) for _ in range(options.concurrency)]
-    if options.metadata_step == "delete":
-        _prepare_topics(shared, workers[0])
-    observer.on_start()
     threads = [threading.Thread(target=_work, args=(shared, worker), daemon=True) for worker in workers]
-    for thread in threads:
-        thread.start()
-    _warm_up(shared, threads)
-    cpu_before, began = time.process_time(), now_ns()
-    load = _watch(shared, threads, began, observer, should_stop)
-    cpu_s = time.process_time() - cpu_before
+    try:
+        if options.metadata_step == "delete":
+            _prepare_topics(shared, workers[0])
+        observer.on_start()
+        for thread in threads:
+            thread.start()
+        _warm_up(shared, threads)
+        cpu_before, began = time.process_time(), now_ns()
+        load = _watch(shared, threads, began, observer, should_stop)
+        cpu_s = time.process_time() - cpu_before
+    finally:
+        shared.stop = True
+        for thread in threads:
+            if thread.is_alive():
+                thread.join()
+        for worker in workers:
+            worker.client.disconnect()  # an interrupt may have left a response unread
+        with contextlib.closing(workers[0].client) as client:
+            _clean_up(shared.remaining_topics, client)
     load.cpu_share = load.busy_share = cpu_s / load.elapsed_s
     load.cpu_us_per_request = cpu_s / load.requests * 1e6 if load.requests else 0.0
-    _clean_up(shared.remaining_topics, workers[0].client)
-    for worker in workers:
-        worker.client.close()
     return result_of(options, load, None)
 
 
@@ -161,7 +170,9 @@ def _prepare_topics(shared: _SharedState, worker: _Worker) -> None:
     if shared.limit == _TOPICS_WITHOUT_LIMIT:
         raise BenchError("--metadata-step delete needs --message-count, the number of topics to create and delete")
     for number in range(shared.limit):
-        worker.create(f"{shared.prefix}-{number + 1}")
+        topic = f"{shared.prefix}-{number + 1}"
+        shared.remaining_topics.add(topic)
+        worker.create(topic)
 
 
 def _warm_up(shared: _SharedState, threads: list[threading.Thread]) -> None:
@@ -174,7 +185,7 @@ def _warm_up(shared: _SharedState, threads: list[threading.Thread]) -> None:
     shared.reset()
 
 
-def _clean_up(topics: list[str], client: Client) -> None:
+def _clean_up(topics: set[str], client: Client) -> None:
     for topic in topics:
         try:
             delete_topic(client, topic)

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from html import escape
 from pathlib import Path
 
-from millstream.broker.bench.console import duration_text, error_name
+from millstream.broker.bench.console import duration_text, error_name, setup_rows
 from millstream.broker.bench.results import MEBIBYTE, BenchResult
 
 _STYLE = """<style>
@@ -54,7 +54,9 @@ def latency_chart(runs: list[tuple[str, list[tuple[float, float]]]]) -> str:
 
 
 def _result_table(runs: list[tuple[str, BenchResult]]) -> str:
+    setups = [dict(setup_rows(result)) for _, result in runs]
     rows: list[tuple[str, list[str]]] = [
+        *((name, [setup.get(name, "") for setup in setups]) for name in setups[0]),
         ("Records/s", [f"{result.throughput_msg_per_sec:,.0f}" for _, result in runs]),
         ("MB/s", [f"{result.throughput_bytes_per_sec / MEBIBYTE:,.2f}" for _, result in runs]),
         ("Measured", [f"{result.duration_secs:.3f} s" for _, result in runs]),
@@ -89,7 +91,9 @@ def write_page(target: Path, title: str, body: list[str]) -> str:
     page.write_text(
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{escape(title)}</title>{_STYLE}\n'
         + "\n".join(body)
-        + "</html>\n"
+        + "</html>\n",
+        encoding="utf-8",
+        errors="backslashreplace",
     )
     return str(page)
 

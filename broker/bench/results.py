@@ -10,8 +10,10 @@ import os
 from dataclasses import asdict, dataclass, field
 from typing import Any, Protocol
 
+from millstream import __version__
 from millstream.broker.bench.load import LoadResult, Second
 from millstream.broker.bench.options import BenchOptions
+from millstream.broker.bench.target import Target
 from millstream.broker.bench.verify import Verification
 from millstream.protocol import IS_COMPILED
 
@@ -83,6 +85,7 @@ class BenchResult:
     overdue_messages: int = 0  # open loop: records that were due before the end, but never sent
     verification: Verification | None = None
     extra: dict[str, Any] = field(default_factory=dict)
+    target: Target | None = None  # set by the command line
 
     @property
     def success_rate_pct(self) -> float:
@@ -97,6 +100,8 @@ class BenchResult:
     @property
     def warnings(self) -> list[str]:
         found = generator_warnings(self.generator_busy_share, self.generator_starved_share)
+        if self.target is not None and self.options.mode != "metadata":
+            found += _topic_warnings(self.options, self.target)
         if self.overdue_messages > self.total_messages * OVERDUE_LIMIT:
             found.append(
                 f"the rate was not reached: {self.overdue_messages:,} records were due but never sent, and are missing "
@@ -159,7 +164,8 @@ class BenchResult:
         return row
 
     def as_json(self) -> dict[str, Any]:
-        fields = asdict(self)
+        """It begins with what was measured."""
+        fields = {"version": __version__, "target": None, **asdict(self)}
         fields["success_rate_pct"] = self.success_rate_pct
         fields["warnings"] = self.warnings
         fields["compiled"] = IS_COMPILED
@@ -184,6 +190,22 @@ def generator_warnings(busy_share: float, starved_share: float) -> list[str]:
             f"the load generator waited for a free CPU {starved_share:.0%} of the time: the machine has too few CPUs "
             "for the broker and the load generator, or other programs are using them"
         )
+    return found
+
+
+def _topic_warnings(options: BenchOptions, target: Target) -> list[str]:
+    found = []
+    is_sized_otherwise = target.partitions != options.partitions or options.replication_factor not in (
+        -1,
+        target.replicas,
+    )
+    if not target.topic_is_new and options.mode != "consume" and (is_sized_otherwise or options.topic_configs):
+        found.append(
+            f"topic {options.topic} existed, so it keeps its own partitions, replicas and settings; to measure a new "
+            "one, give another --topic"
+        )
+    if target.in_sync_replicas < target.replicas:
+        found.append(f"at the start, a partition had only {target.in_sync_replicas} of its replicas in sync")
     return found
 
 

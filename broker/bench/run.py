@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -20,7 +21,7 @@ from millstream.broker.bench.plans import (
     set_record_limits,
     worker_specs,
 )
-from millstream.broker.bench.results import BenchResult, Observer, result_of
+from millstream.broker.bench.results import BenchResult, Observer, SilentObserver, result_of
 from millstream.broker.bench.spec import ConnectionPlan, WorkerSpec
 from millstream.broker.bench.verify import Account, Verification, verify
 from millstream.broker.client.client import Client
@@ -32,6 +33,10 @@ from millstream.protocol import ErrorCode, KafkaError
 
 # With acks=0, how long to wait at the end until all records have arrived.
 ACKS_0_WAIT_S = 10.0
+# What consume mode writes to a topic of its own, unless --message-count is given.
+FILL_RECORDS_MAX, FILL_BYTES_MAX = 1_000_000, 200 << 20
+FILL_BATCH_BYTES = 64 << 10
+FILL_TIMEOUT_S = 3600.0
 
 
 @dataclass(slots=True)
@@ -56,12 +61,16 @@ def run_benchmark(
     options: BenchOptions, observer: Observer, *, should_stop: Callable[[], bool] = lambda: False
 ) -> BenchResult:
     """Run a benchmark. `should_stop` is called every second; if it returns True, the run ends early."""
-    timeout_s = max(options.request_timeout_ms / 1000, 1.0)
-    client = new_client(options.bootstrap_servers, options.command_config, timeout_s=timeout_s)
+    client = client_for(options)
     try:
         return _run(client, options, observer, should_stop)
     finally:
         client.close()
+
+
+def client_for(options: BenchOptions) -> Client:
+    timeout_s = max(options.request_timeout_ms / 1000, 1.0)
+    return new_client(options.bootstrap_servers, options.command_config, timeout_s=timeout_s)
 
 
 def _run(client: Client, options: BenchOptions, observer: Observer, should_stop: Callable[[], bool]) -> BenchResult:
@@ -70,7 +79,7 @@ def _run(client: Client, options: BenchOptions, observer: Observer, should_stop:
     if options.mode == "metadata":
         return run_metadata(options, observer, should_stop)
     if options.mode == "consume":
-        _require_topic(client, options.topic)
+        require_topic(client, options.topic)
         return result_of(options, run_consume(client, options, observer, should_stop=should_stop), None)
     prepare_topic(client, options)
     run_mode = run_produce if options.mode == "produce" else run_round_trip
@@ -80,15 +89,16 @@ def _run(client: Client, options: BenchOptions, observer: Observer, should_stop:
     return result_of(options, produced.load, produced.verification)
 
 
-def _require_topic(client: Client, topic: str) -> None:
+def require_topic(client: Client, topic: str) -> None:
     """Consume mode does not create the topic, so a missing one is an error."""
     if client.metadata([topic]).topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        raise BenchError(f"topic {topic} does not exist; run --mode produce first, or give another --topic")
+        raise BenchError(f"topic {topic} does not exist; write to it with --mode produce, or remove --topic")
     wait_for_leaders(client, topic)
 
 
-def prepare_topic(client: Client, options: BenchOptions) -> None:
-    """Create the topic, or check that an existing one suits the options."""
+def prepare_topic(client: Client, options: BenchOptions) -> bool:
+    """Create the topic, or check that an existing one suits the options. Returns whether it was created."""
+    is_new = True
     try:
         create_topic(
             client,
@@ -103,12 +113,36 @@ def prepare_topic(client: Client, options: BenchOptions) -> None:
         if options.create_topic:
             message = f"topic {options.topic} already exists; give another --topic, or remove --create-topic"
             raise BenchError(message) from None
+        is_new = False
     found = len(wait_for_leaders(client, options.topic))
     if found < options.partitions_per_request:
         raise BenchError(
             f"topic {options.topic} exists and has {found} partitions, fewer than --partitions-per-request "
             f"{options.partitions_per_request}; give another --topic"
         )
+    return is_new
+
+
+def fill_topic(client: Client, options: BenchOptions, *, should_stop: Callable[[], bool]) -> BenchOptions:
+    """Write records for consume mode to an empty topic. Returns the options that read them."""
+    count = options.message_count or max(min(FILL_RECORDS_MAX, FILL_BYTES_MAX // options.message_size), 1)
+    writing = BenchOptions(
+        bootstrap_servers=options.bootstrap_servers,
+        command_config=options.command_config,
+        topic=options.topic,
+        concurrency=options.partitions,
+        message_size=options.message_size,
+        message_count=count,
+        records_per_request=max(min(FILL_BATCH_BYTES // options.message_size, count // options.partitions), 1),
+        request_timeout_ms=options.request_timeout_ms,
+        duration_s=FILL_TIMEOUT_S,
+        acks=-1,
+        verify=False,
+    )
+    load = run_produce(client, writing, SilentObserver(), should_stop=should_stop).load
+    if load.records < count:
+        raise BenchError(f"only {load.records:,} of the {count:,} records to read were written")
+    return dataclasses.replace(options, message_count=count)
 
 
 # --- modes ---------------------------------------------------------------------------------------------

@@ -21,7 +21,8 @@ from dataclasses import dataclass, field
 from millstream.broker.bench.payload import IdentityReader, identity_of
 from millstream.broker.bench.read_back import ReadBack
 from millstream.broker.client.client import Client
-from millstream.protocol import KafkaError
+from millstream.broker.client.offsets import committed_end
+from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.records import BatchHeader, read_records, verify_crc
 
 # How long to wait for missing records before they count as lost.
@@ -234,7 +235,16 @@ def verify(
         # With acks=1, a record is acknowledged before the high watermark includes it and consumers can read it.
         if not any(sender.missing() for sender in senders) or (deadline and time.monotonic() > deadline):
             break
-        deadline = deadline or time.monotonic() + MISSING_WAIT_S
+        if not deadline:
+            _wait_for_replicas(client, topic, start_offsets)
+            deadline = time.monotonic() + MISSING_WAIT_S
         time.sleep(0.05)
     _finish(senders, records_per_batch, result)
     return result
+
+
+def _wait_for_replicas(client: Client, topic: str, partitions: Iterable[int]) -> None:
+    """Records that wait for a slow follower are not lost. Raises KafkaError if they wait for too long."""
+    if ApiKey.OFFSET_FOR_LEADER_EPOCH in client.retry(client.any).api_versions:
+        for partition in partitions:
+            committed_end(client, (topic, partition))
