@@ -82,7 +82,9 @@ def group_families(groups: Sequence[GroupLag], *, has_partitions: bool) -> Itera
         yield from _of_partitions(groups)
 
 
-def share_group_families(share_partitions: SharePartitionManager, topic_names: Callable[[bytes], str]) -> Iterator[str]:
+def share_group_families(
+    share_partitions: SharePartitionManager, delayed_jobs: Mapping[str, int], topic_names: Callable[[bytes], str]
+) -> Iterator[str]:
     """Names of Kafka's ShareGroupMetrics. Kafka counts failures only if a leader has refused dead letters."""
     metrics, counts = "kafka_server_sharegroupmetrics_deadletterqueue", share_partitions.dead_letter_counts
     for name, description, count in (
@@ -99,7 +101,7 @@ def share_group_families(share_partitions: SharePartitionManager, topic_names: C
     yield from family(
         "millstream_delayed_jobs",
         "Records that a share group does not get yet, because they are not due (share.delivery.delay.enable).",
-        ((labels(group=group), sum_) for group, sum_ in share_partitions.delayed_jobs().items()),
+        ((labels(group=group), sum_) for group, sum_ in delayed_jobs.items()),
     )
     yield from family(
         "millstream_dead_letters_waiting",

@@ -82,6 +82,7 @@ class MetricsPage:
             findings += await findings_of_cluster(services, None, self._slices)
         mirrors = await _mirror_lines(services) if image.mirrors else ()
         shared = services.share_partitions_in_use()
+        delayed = {} if shared is None else await shared.delayed_jobs()
         lines = chain(
             node_families(self._sources, replicas, self._idle.since_last_call()),
             health_families(findings, services.health.certificates()),
@@ -91,7 +92,7 @@ class MetricsPage:
             () if services.tiering is None else tiering_families(services.tiering, tuple(services.partitions)),
             mirrors,
             group_families(lags, has_partitions=has_partitions),
-            () if shared is None else share_group_families(shared, lambda topic_id: _name_of(image, topic_id)),
+            () if shared is None else share_group_families(shared, delayed, lambda topic_id: _name_of(image, topic_id)),
             partition_families(replicas.labelled, image, services.node_id) if has_partitions else (),
         )
         while part := await run(_next_part(lines)):

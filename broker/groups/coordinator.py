@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Set
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -21,6 +21,7 @@ from millstream.broker.coordination import CoordinatorPartition, TransactionalPr
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.groups.administration import GroupAdministration
 from millstream.broker.groups.classic.heartbeat import ClassicGroups
+from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.groups.consumer.heartbeat import ConsumerGroups
 from millstream.broker.groups.group import Group, Topics
 from millstream.broker.groups.offset_store import Partitions
@@ -56,6 +57,8 @@ class GroupCoordinator:
     ) -> None:
         """`configs_of` returns the settings that a group has changed."""
         self._share_states = share_states
+        self._loop = loop
+        self._adding: set[asyncio.Task[None]] = set()
         self._runtime = GroupRuntime(
             broker_config,
             GroupConfigs(broker_config, configs_of),
@@ -95,7 +98,19 @@ class GroupCoordinator:
     def on_topics_deleted(self, topics: Mapping[str, bytes]) -> None:
         self.offsets.delete_topics(topics)
 
+    def on_partitions_added(self, topic_ids: Set[bytes]) -> None:
+        """Share groups read them from their beginning."""
+        if not topic_ids:
+            return
+        groups = (group for shard in self._runtime.shards() for group in shard.groups.values())
+        if shared := [group for group in groups if group.group_type == SHARE_PROTOCOL]:
+            task = self._loop.create_task(self.share.add_partitions(shared, topic_ids), name="add-share-partitions")
+            self._adding.add(task)
+            task.add_done_callback(self._adding.discard)
+
     def close(self) -> None:
+        for task in self._adding:
+            task.cancel()
         self._runtime.close()
 
     def end_transaction(

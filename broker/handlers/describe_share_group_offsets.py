@@ -43,9 +43,11 @@ async def handle(
     services: Services, context: RequestContext, request: messages.DescribeShareGroupOffsetsRequest
 ) -> messages.DescribeShareGroupOffsetsResponse:
     tags = {tag for tag, _ in request.unknown_tagged_fields or ()}
-    if messages.DEAD_LETTERS_TAG in tags:
+    if messages.DEAD_LETTERS_TAG in tags or messages.WATCH_TAG in tags:
         if not is_allowed(services, context, CLUSTER_ACTION):  # other nodes may have only this permission
             require(services, context, DESCRIBE_CLUSTER)
+        if messages.WATCH_TAG in tags:
+            return await services.slices.run(_watch(services, request))
         return await _answer_as_leader(services, request)
     groups = []
     for number, group in enumerate(request.groups):
@@ -85,6 +87,9 @@ async def _describe(
     if with_jobs or services.metadata.image.resource_configs(RESOURCE_GROUP, group.group_id).get(DEAD_LETTER_QUEUE):
         counted = await services.slices.run(_to_count(services, group.group_id, topics)) if with_jobs else None
         await _ask_leaders(services, group.group_id, topics, counted)
+        if counted:
+            # The leaders have given up the jobs that were deleted.
+            await services.slices.run(_fill(topics, await states.summarize(group.group_id, summaries.keys()), ends))
     return topics
 
 
@@ -140,7 +145,8 @@ def _fill(
                 partition.error_code = summary.error
                 partition.start_offset = summary.start_offset
                 partition.leader_epoch = summary.leader_epoch
-                partition.lag = _lag(summary, ends.get((topic.topic_name, partition.partition_index)))
+                lag = _lag(summary, ends.get((topic.topic_name, partition.partition_index)))
+                partition.lag = partition.lag if lag == UNKNOWN_LAG else lag
             yield
 
 
@@ -154,16 +160,14 @@ def _lag(summary: ShareSummary, end_offset: int | None) -> int:
 
 
 def _to_count(services: Services, group_id: str, topics: Topics) -> Steps[Requested]:
-    """The partitions whose jobs may be delayed, and those of a new group that begins with the oldest record."""
-    config = share_partitions(services).config_of(group_id)
-    has_delays, is_earliest = config.share_delivery_delay_enable, config.share_auto_offset_reset == EARLIEST
+    """The partitions with unfinished jobs, and those of a new group that begins with the oldest record."""
+    is_earliest = share_partitions(services).config_of(group_id).share_auto_offset_reset == EARLIEST
     counted = []
     for topic in topics:
         indexes = [
             each.partition_index
             for each in topic.partitions
-            if not each.error_code
-            and (is_earliest if each.start_offset == NO_START_OFFSET else has_delays and each.lag != 0)
+            if not each.error_code and (is_earliest if each.start_offset == NO_START_OFFSET else each.lag != 0)
         ]
         if indexes:
             counted.append(
@@ -208,6 +212,7 @@ def _known(
         for each in requested
         if each.topic_name in known
         for index in each.partitions
+        if 0 <= index < len(known[each.topic_name].partitions)
     ]
 
 
@@ -224,6 +229,15 @@ async def _ask(
         timeout_ms=TIMEOUT_MS,
     )
     return response or messages.DescribeShareGroupOffsetsResponse()
+
+
+def _watch(
+    services: Services, request: messages.DescribeShareGroupOffsetsRequest
+) -> Steps[messages.DescribeShareGroupOffsetsResponse]:
+    for group in request.groups if refusal(services) is None else ():
+        share_partitions(services).deletions.watch(group.group_id, _known(services, group.topics or []))
+        yield
+    return messages.DescribeShareGroupOffsetsResponse()
 
 
 async def _answer_as_leader(

@@ -140,5 +140,6 @@ class LogCleaner:
             key = (log.topic, log.partition)
             with self._logs.files.lock:
                 self._logs.files.cleaned_until[key] = compaction.end_offset
+            log.compaction_count += 1
             log.mark_dirty()
         return swapped

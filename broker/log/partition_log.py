@@ -81,6 +81,7 @@ class PartitionLog:
         "_recovery_point",
         "_segment_sync",
         "appender",
+        "compaction_count",
         "config",
         "copy_source",
         "creation_id",
@@ -129,6 +130,8 @@ class PartitionLog:
         self._recovery_point = RecoveryPoint(self, recovery_point)
         self.new_files = NewFiles(disk, identity.directory, created_files)
         self.copy_source = CopySource(disk, identity.directory, self.new_files, copied_from)
+        # How often it was compacted since it was opened.
+        self.compaction_count = 0
         self.is_dirty = False
         # Called at the first change after a checkpoint. The log manager sets it.
         self.on_dirty: Callable[[PartitionLog], None] | None = None

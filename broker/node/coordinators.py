@@ -17,6 +17,8 @@ from millstream.broker.metadata import (
     RESOURCE_GROUP,
     SHARE_GROUP_STATE,
     SHARE_VERSION,
+    MetadataDelta,
+    MetadataImage,
     finalized,
 )
 from millstream.broker.node.core import NodeCore
@@ -28,8 +30,8 @@ from millstream.broker.transactions import BrokerChannel, MarkerWriter, Transact
 
 if TYPE_CHECKING:
     from millstream.broker.share_coordinator import ShareCoordinator, ShareStateClient
+    from millstream.broker.share_coordinator.reminders import Reminders
     from millstream.broker.share_partitions import SharePartitionManager
-    from millstream.broker.share_partitions.reminders import Reminders
     from millstream.broker.tiering.tiering import Tiering
 
 
@@ -79,6 +81,11 @@ class Coordinators:
         share_coordinator = LazyCoordinator(SHARE_GROUP_STATE, self.share_coordinator)
         self.registry = CoordinatorRegistry([self.groups, self.transactions, share_coordinator, *registries])
         partitions.on_leadership(self.registry.leadership_changed)
+        publisher.subscribe(self._find_added_partitions)
+
+    def _find_added_partitions(self, delta: MetadataDelta, _: MetadataImage) -> None:
+        changes = delta.partition_changes
+        self.groups.on_partitions_added({each.topic.topic_id for each in changes if each.previous is None})
 
     # Few clusters have share groups, so their packages are imported when the first one needs them.
 
@@ -107,6 +114,7 @@ class Coordinators:
             write_timeout_ms=config.share_coordinator_write_timeout_ms,
         )
         self._channels.append(states)
+        self._reminders.keep_watched(coordinator.share_partitions)
         return states
 
     def share_partitions(self) -> SharePartitionManager:
@@ -135,6 +143,7 @@ class Coordinators:
             loop=self._core.loop,
             slices=self._core.slices,
             partitions=self._partitions,
+            publisher=publisher,
             config_of=GroupConfigs(dynamic_config.current, self._configs_of_share_group),
             queues=queues,
             remote_records=None if self._tiering is None else self._tiering.reader,
@@ -144,14 +153,16 @@ class Coordinators:
 
     @cached_property
     def _reminders(self) -> Reminders:
-        from millstream.broker.share_partitions.reminders import Reminders
+        from millstream.broker.share_coordinator.reminders import Reminders
 
         reminders = Reminders(
             node_id=self._core.dynamic_config.static.node_id,
             publisher=self._core.publisher,
             connect=self._metadata.connection_to,
             write=lambda group_id, partitions: self._share_partitions.write_dead_letters(group_id, partitions),
+            watch=lambda group_id, partitions: self._share_partitions.deletions.watch(group_id, partitions),
             loop=self._core.loop,
+            slices=self._core.slices,
         )
         self._channels.insert(0, reminders)
         return reminders
@@ -180,7 +191,7 @@ class Coordinators:
             raise error
 
     def share_partitions_in_use(self) -> SharePartitionManager | None:
-        """None until the first member of a share group reads from this node."""
+        """None until a share group reads from this node, or a share coordinator names one."""
         return self.__dict__.get("_share_partitions")
 
     def findings(self) -> list[Finding]:

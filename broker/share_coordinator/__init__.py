@@ -2,6 +2,7 @@
 
 client.py         requests to it, from the leaders of partitions and from the group coordinator
 coordinator.py    answers them
+reminders.py      tells the leaders of partitions about groups, which may have no members
 shard.py          the state of one partition of the topic, and its rules
 records.py        the format of the records, which is Kafka's
 state_batches.py  ranges of records with the same state

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field
 from functools import partial
@@ -161,6 +161,10 @@ class ShareCoordinator:
         self._runtime.close()
         for task in (*self._pruning.values(), *self._later):
             task.cancel()
+
+    def share_partitions(self) -> list[Collection[SharePartitionId]]:
+        """Those that have a state here, in parts. Read them before the next `await`."""
+        return [shard.share_partitions for shard in self._runtime.shards()]
 
     def partition_of(self, coordinator_key: str) -> int:
         """The partition of `__share_group_state` whose leader has the state of a share partition."""

@@ -141,6 +141,10 @@ class ShareStateShard:
         return None if stored is None else stored.state
 
     @property
+    def share_partitions(self) -> Collection[SharePartitionId]:
+        return self._stored.keys()
+
+    @property
     def first_needed_offset(self) -> int:
         """No record before this offset is needed to load this state."""
         return min((stored.snapshot_offset for stored in self._stored.values()), default=self._next_offset)

@@ -5,6 +5,7 @@
     share_partition.py  one partition as one group reads it: applies the rules, and stores the results
     delivery_delays.py  jobs that are not due yet: reads when they are (due_times.py), and waits (delayed_records.py)
     dead_letters.py     records that a group gives up: writes them to its dead letter queue (dead_letter_queues.py)
+    deletion_watch.py   jobs that the topic deletes or compacts away (holes.py): reports them, also without members
     sessions.py         sessions and acknowledgements of members
     log_reader.py       reads the log, and finds what a group must not get
 

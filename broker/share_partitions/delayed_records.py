@@ -7,12 +7,12 @@ due times are in the records, and nothing else stores them. This class has no I/
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from sortedcontainers import SortedList
 
 from millstream.broker.share_partitions.due_times import Delayed
-from millstream.broker.share_partitions.record_ranges import Span
+from millstream.broker.share_partitions.record_ranges import Span, without
 
 
 class DelayedRecords:
@@ -137,6 +137,14 @@ class DelayedRecords:
             if each.last >= offset:
                 self._add(each._replace(first=offset))
         return sorted(lost)
+
+    def drop_holes(self, holes: Sequence[Span]) -> list[Span]:
+        """Compaction has removed these records. Returns those that were here. The others become unchecked."""
+        spans = sorted(self.take_all())
+        kept = list(without(spans, holes))
+        for span in kept:
+            self.add_unchecked(span)
+        return list(without(spans, kept))
 
     def _add(self, delayed: Delayed) -> None:
         self._by_due_time.add(delayed)

@@ -13,13 +13,14 @@ import logging
 import sys
 from collections.abc import Callable, Sequence, Set
 from functools import partial
+from itertools import takewhile
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
-from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch
+from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
 from millstream.broker.share_partitions.delayed_records import DelayedRecords
 from millstream.broker.share_partitions.due_times import (
     UNREADABLE,
@@ -30,7 +31,7 @@ from millstream.broker.share_partitions.due_times import (
 )
 from millstream.broker.share_partitions.log_reader import READ_BYTES, LogReader, Scan, isolation_of, scan
 from millstream.broker.share_partitions.record_locks import Reason, RecordLocks
-from millstream.broker.share_partitions.record_ranges import Span
+from millstream.broker.share_partitions.record_ranges import Span, record_count, without
 from millstream.broker.share_partitions.skipped_time import SkippedTime, skipped_ms
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import BatchHeader, Compression, iterate_batches, read_batch_header
@@ -45,7 +46,7 @@ CLOCK_CHECK_MS = 10_000
 class DeliveryDelays:
     """Moves records between `locks` and its own index. `on_free` is called when records can be acquired.
 
-    `on_dead` gets what to store for records that become dead letters, and the reason."""
+    `on_dead` gets what to store for records that are given up, and the reason for their dead letters."""
 
     def __init__(
         self,
@@ -115,7 +116,7 @@ class DeliveryDelays:
 
     def update(self, config: GroupConfig) -> None:
         """Let members acquire what is due, and look for more. Raises the error of the last search."""
-        self._drop_deleted(config)
+        self.drop_deleted(config)
         if config.share_delivery_delay_ms != self._config.share_delivery_delay_ms:
             self._records.check_again()
             self._newest_due = {}
@@ -129,7 +130,7 @@ class DeliveryDelays:
             self._checking = self._loop.create_task(self._check(), name=f"delays-{self._name}")
             self._checking.add_done_callback(self._checked)
 
-    def _drop_deleted(self, config: GroupConfig) -> None:
+    def drop_deleted(self, config: GroupConfig) -> None:
         """Give up the jobs that the log has deleted."""
         offset = self._partition.log_start_offset
         if offset <= self._locks.start_offset:
@@ -140,23 +141,34 @@ class DeliveryDelays:
             logger.warning(
                 "%s has lost %d delayed records: the topic deleted them before they were due",
                 self._name,
-                _count(delayed),
+                record_count(delayed),
             )
         if unchecked:
             logger.warning(
                 "%s has lost up to %d records: the topic deleted them before they were delivered",
                 self._name,
-                _count(unchecked),
+                record_count(unchecked),
             )
-        # Unchecked records may have been delayed jobs. But if they exceed the limit for those, they were a backlog.
-        may_be_delayed = unchecked if _count(unchecked) <= config.share_delivery_delay_max_records else []
-        given_up = self._locks.give_up(sorted([*delayed, *may_be_delayed]), config)
-        if due := self._locks.drop_before(offset, config):
+        has_queue = bool(config.errors_deadletterqueue_topic_name)
+        given_up = self._locks.give_up(delayed, with_letters=has_queue) + self._give_up_unchecked(unchecked, config)
+        if due := self._locks.drop_before(offset):
             logger.warning(
-                "%s has lost up to %d records: the topic deleted them before they were finished", self._name, due
+                "%s has lost up to %d records: the topic deleted them before they were finished",
+                self._name,
+                record_count(due),
             )
-        if given_up:
-            self._on_dead(given_up, Reason.DELETED)
+        if given_up or due:
+            self._on_dead(merge(given_up + due), Reason.DELETED)
+
+    def drop_holes(self, holes: Sequence[Span], config: GroupConfig) -> tuple[StateBatch, ...]:
+        """Give up the jobs that compaction has removed before they were due. Returns what to store."""
+        self._locks.add_new(holes[-1].last + 1)
+        return self._give_up_unchecked(self._records.drop_holes(holes), config)
+
+    def _give_up_unchecked(self, lost: Sequence[Span], config: GroupConfig) -> tuple[StateBatch, ...]:
+        """They may have been delayed jobs. But if they exceed the limit for those, they were a backlog."""
+        may_be_delayed = record_count(lost) <= config.share_delivery_delay_max_records
+        return self._locks.give_up(lost, with_letters=may_be_delayed and bool(config.errors_deadletterqueue_topic_name))
 
     def still_expired(self, found: Scan, oldest_ms: int) -> list[Span] | None:
         """The expired batches without jobs that became due later. Their age counts from then on.
@@ -222,7 +234,7 @@ class DeliveryDelays:
     def _wake(self) -> None:
         self._timer = None
         # Members may be busy or paused. A deleted job that became free would get no dead letter.
-        self._drop_deleted(self._config)
+        self.drop_deleted(self._config)
         if self._free_due():
             self._on_free()
 
@@ -294,6 +306,10 @@ class DeliveryDelays:
     def _add_checked(self, header: BatchHeader, found: Sequence[Delayed], earlier_ms: int) -> bool:
         """Returns whether members can acquire more."""
         unreadable = [Span(each.first, each.last) for each in found if each.due_ms == UNREADABLE]
+        if unreadable:
+            # After a restart, the batch may be read for its other jobs. The finished ones were reported before.
+            unchecked = list(takewhile(lambda each: each.first <= header.last_offset, self._records.unchecked))
+            unreadable = list(without(unreadable, list(without(unreadable, unchecked))))
         has_queue, delay_ms = bool(self._config.errors_deadletterqueue_topic_name), self._config.share_delivery_delay_ms
         if unreadable and delay_ms and not has_queue:
             usual_ms = header.max_timestamp + delay_ms
@@ -336,7 +352,3 @@ class DeliveryDelays:
 def _is_short(header: BatchHeader) -> bool:
     """Whether the records can be read on the event loop."""
     return header.compression is Compression.NONE and header.size_bytes <= DECODED_AT_ONCE_BYTES_MAX
-
-
-def _count(spans: Sequence[Span]) -> int:
-    return sum(last - first + 1 for first, last in spans)

@@ -23,7 +23,7 @@ from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePa
 from millstream.broker.share_partitions.due_times import Delayed, find_delayed
 from millstream.broker.share_partitions.log_reader import EARLIEST, READ_BYTES, LogReader, isolation_of, scan
 from millstream.broker.share_partitions.record_locks import RecordLocks
-from millstream.broker.share_partitions.record_ranges import Span
+from millstream.broker.share_partitions.record_ranges import Span, without
 from millstream.broker.share_partitions.share_partition import Jobs, SharePartition
 from millstream.broker.share_partitions.skipped_time import SkippedTime, skipped_ms
 from millstream.protocol.errors import KafkaError
@@ -240,10 +240,10 @@ def _find(
 def _known(wanted: Sequence[Span], read: list[Span], delayed: list[Delayed], now_ms: int) -> _Known:
     delayed = sorted((each for each in delayed if each.due_ms > now_ms), key=lambda each: each.first)
     delayed = list(_delayed_within(delayed, wanted))
-    missing = list(_without(wanted, sorted(read)))
+    missing = list(without(wanted, sorted(read)))
     count = sum(each.last - each.first + 1 for each in delayed)
     next_due_ms = min((each.due_ms for each in delayed), default=None)
-    return _Known(delayed, count, next_due_ms, list(_without(wanted, missing)), missing)
+    return _Known(delayed, count, next_due_ms, list(without(wanted, missing)), missing)
 
 
 def _delayed_within(delayed: Sequence[Delayed], spans: Sequence[Span]) -> Iterator[Delayed]:
@@ -253,15 +253,3 @@ def _delayed_within(delayed: Sequence[Delayed], spans: Sequence[Span]) -> Iterat
         while place < len(spans) and spans[place].first <= each.last:
             yield Delayed(each.due_ms, max(each.first, spans[place].first), min(each.last, spans[place].last))
             place += 1
-
-
-def _without(spans: Sequence[Span], removed: Sequence[Span]) -> Iterator[Span]:
-    """Both are sorted."""
-    for first, last in spans:
-        offset, place = first, bisect_left(removed, first, key=lambda span: span.last)
-        while place < len(removed) and removed[place].first <= last:
-            if removed[place].first > offset:
-                yield Span(offset, removed[place].first - 1)
-            offset, place = removed[place].last + 1, place + 1
-        if offset <= last:
-            yield Span(offset, last)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition, PartitionTable, RemoteRecords
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Deferred
@@ -15,6 +16,7 @@ from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterCounts, DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
+from millstream.broker.share_partitions.deletion_watch import DeletionWatch
 from millstream.broker.share_partitions.fetch import FetchCall, FetchSender, refused_later
 from millstream.broker.share_partitions.sessions import (
     FINAL_EPOCH,
@@ -44,6 +46,7 @@ class SharePartitionManager:
         slices: Slices,
         states: ShareStateClient,
         partitions: PartitionTable,
+        publisher: MetadataPublisher,
         config_of: Callable[[str], GroupConfig],
         queues: DeadLetterQueues,
         remote_records: RemoteRecords | None = None,
@@ -63,11 +66,22 @@ class SharePartitionManager:
             loop=loop,
             slices=slices,
         )
+        self.deletions = DeletionWatch(
+            self._share_partitions,
+            states,
+            led=self._led,
+            has_members=self._members.sessions.has_group,
+            publisher=publisher,
+            clock=clock,
+            loop=loop,
+            slices=slices,
+        )
         self._clock = clock
         self._loop = loop
         self._slices = slices
 
     def close(self) -> None:
+        self.deletions.close()
         self._members.close()
         self._share_partitions.close()
         self._queues.close()
@@ -84,9 +98,27 @@ class SharePartitionManager:
         """The jobs of a group in the partitions that this broker leads, as far as members read them."""
         return self._share_partitions.jobs(group_id)
 
-    def delayed_jobs(self) -> Mapping[str, int]:
-        """The number of jobs that are not due yet, by group."""
-        return self._share_partitions.delayed_jobs()
+    async def delayed_jobs(self) -> Mapping[str, int]:
+        """The number of jobs that are not due yet, by group, also without members. It takes up to a second."""
+        table = self._share_partitions
+
+        async def count(group_id: str) -> int:
+            loaded = [(each.identity.topic_id, each.identity.index) for each in table.of_group(group_id)]
+            partitions = self._led(dict.fromkeys([*loaded, *self.deletions.partitions_of(group_id)]))
+            counted = await table.counter.count(group_id, partitions, table.config_of(group_id))
+            return sum(each.delayed for each in counted.values())
+
+        groups = await self._slices.run(self._delaying(sorted({*table.groups, *self.deletions.groups})))
+        counts = await asyncio.gather(*map(count, groups))
+        return {group_id: count for group_id, count in zip(groups, counts, strict=True) if count}
+
+    def _delaying(self, groups: Sequence[str]) -> Steps[list[str]]:
+        found = []
+        for group_id in groups:
+            if self.config_of(group_id).share_delivery_delay_enable:
+                found.append(group_id)
+            yield
+        return found
 
     def records_in_backoff(self) -> Mapping[str, int]:
         """The number of released records that are not delivered again yet, by group."""
@@ -101,8 +133,10 @@ class SharePartitionManager:
     async def count_jobs(
         self, group_id: str, partitions: Collection[TopicIdPartition]
     ) -> Mapping[SharePartitionId, Jobs]:
-        """Like `jobs`, but also those that no member has reached. It takes up to a second."""
+        """Like `jobs`, but also those that no member has reached. It takes up to 1.5 seconds."""
         table = self._share_partitions
+        self.deletions.watch(group_id, partitions)
+        await self.deletions.check_now(group_id)
         return await table.counter.count(group_id, self._led(partitions), table.config_of(group_id))
 
     def _led(self, partitions: Collection[TopicIdPartition]) -> list[Partition]:

@@ -259,10 +259,8 @@ class RecordLocks:
 
     def _extend(self, batches: Sequence[Span], config: GroupConfig) -> None:
         """Add new records, up to the limit."""
-        last = min(batches[-1].last, self.start_offset + config.share_partition_max_record_locks - 1)
-        if last >= self.end_offset and self.delayed is None:
-            self._ranges.add(RecordRange(self.end_offset, last))
-            self.end_offset = last + 1
+        if self.delayed is None:
+            self._extend_to(min(batches[-1].last + 1, self.start_offset + config.share_partition_max_record_locks))
 
     def _drop_untouched(self) -> None:
         """New records that nobody acquired need no state."""
@@ -408,24 +406,35 @@ class RecordLocks:
 
     # --- the borders -------------------------------------------------------------------------------------------
 
-    def drop_before(self, offset: int, config: GroupConfig) -> int:
-        """The log now begins at `offset`. Dead letters, and records that can become one, keep their state.
+    def drop_before(self, offset: int) -> tuple[StateBatch, ...]:
+        """The log now begins at `offset`. Dead letters, and records that members have, keep their state.
 
-        Returns the number of unfinished offsets that are dropped."""
+        Returns the records that are lost, which should be stored. The change takes effect at once."""
         if offset <= self.start_offset:
-            return 0
-        lost = max(0, offset - self.end_offset)
+            return ()
+        self._extend_to(offset)
         self._ranges.split(offset)
-        kept = {RecordState.ARCHIVING}
-        if config.errors_deadletterqueue_topic_name:
-            kept.add(RecordState.ACQUIRED)
-        for records in self._ranges.within(Span(self.start_offset, offset - 1)):
-            if records.state not in kept:
-                lost += records.last - records.first + 1
-                self._ranges.remove(records)
-        self.end_offset = max(self.end_offset, offset)
+        lost = [each for each in self._ranges.within(Span(0, offset - 1)) if each.state is RecordState.AVAILABLE]
+        for records in lost:
+            self._ranges.remove(records)
+        self._move_start()
+        return merge([_state_batch(records, RecordState.ARCHIVED) for records in lost])
+
+    def drop_holes(self, holes: Sequence[Span]) -> tuple[StateBatch, ...]:
+        """Compaction has removed these records, which are sorted. Like `drop_before`."""
+        self._extend_to(holes[-1].last + 1)
+        lost = self.archive(holes, RecordState.ARCHIVED)
         self._move_start()
         return lost
+
+    def has_in_work_before(self, offset: int) -> bool:
+        return any(each.state is RecordState.ACQUIRED for each in self._ranges.within(Span(0, offset - 1)))
+
+    def _extend_to(self, end_offset: int) -> None:
+        """With delays, the caller has used `add_new`."""
+        if end_offset > self.end_offset:
+            self._ranges.add(RecordRange(self.end_offset, end_offset - 1))
+            self.end_offset = end_offset
 
     def _move_start(self) -> None:
         """The first unfinished record is the start."""
@@ -469,14 +478,13 @@ class RecordLocks:
             self._ranges.join(span)
         self._move_start()
 
-    def give_up(self, lost: Iterable[Span], config: GroupConfig) -> tuple[StateBatch, ...]:
-        """These records were delayed, and the log does not have them any more. Returns what to store."""
-        if _given_up(config) is not RecordState.ARCHIVING:
-            return ()
-        dead = [RecordRange(first, last, RecordState.ARCHIVING) for first, last in lost]
-        for records in dead:
+    def give_up(self, lost: Iterable[Span], *, with_letters: bool) -> tuple[StateBatch, ...]:
+        """These records were delayed or unchecked, and the log does not have them any more. Returns what to store."""
+        state = RecordState.ARCHIVING if with_letters else RecordState.ARCHIVED
+        given_up = [RecordRange(first, last, state) for first, last in lost]
+        for records in given_up if with_letters else ():
             self._ranges.add(records)
-        return tuple([_state_batch(records, records.state) for records in dead])
+        return tuple([_state_batch(records, state) for records in given_up])
 
     @property
     def next_size(self) -> int:

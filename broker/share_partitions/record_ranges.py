@@ -6,13 +6,14 @@ records in them.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from sortedcontainers import SortedDict
 
-from millstream.broker.share_coordinator.state_batches import RecordState
+from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch
 
 FINISHED = (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
 
@@ -166,3 +167,19 @@ class RecordRanges:
                 del self._by_first[records.first]
             else:
                 before = records
+
+
+def record_count(ranges: Iterable[Span | StateBatch]) -> int:
+    return sum(each[1] - each[0] + 1 for each in ranges)
+
+
+def without(spans: Sequence[Span], removed: Sequence[Span]) -> Iterator[Span]:
+    """Both are sorted."""
+    for first, last in spans:
+        offset, place = first, bisect_left(removed, first, key=lambda span: span.last)
+        while place < len(removed) and removed[place].first <= last:
+            if removed[place].first > offset:
+                yield Span(offset, removed[place].first - 1)
+            offset, place = removed[place].last + 1, place + 1
+        if offset <= last:
+            yield Span(offset, last)

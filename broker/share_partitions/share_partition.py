@@ -16,12 +16,13 @@ from millstream.broker.partition import Partition, RemoteRecords
 from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId, decoded_batches
-from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch
+from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
 from millstream.broker.share_partitions.backoff import NO_BACKOFF, shortest_deadline_ms
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import DeadLetters, WaitingLetters, found_dead
 from millstream.broker.share_partitions.expired_locks import ExpiredLocks
-from millstream.broker.share_partitions.log_reader import EARLIEST, LogReader, divided, oldest_timestamp, scan
+from millstream.broker.share_partitions.holes import Holes
+from millstream.broker.share_partitions.log_reader import LogReader, divided, oldest_timestamp, scan
 from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.record_locks import (
     RANGES_MAX,
@@ -35,6 +36,7 @@ from millstream.broker.share_partitions.record_locks import (
     dead_records,
     suspect_count,
 )
+from millstream.broker.share_partitions.record_ranges import record_count
 from millstream.broker.share_partitions.skipped_time import SkippedTime
 from millstream.broker.share_partitions.stored_state import FENCED, WITHOUT_STATE, StoredState, error_for_clients
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -162,7 +164,7 @@ class SharePartition:
     ) -> None:
         """Begin with the state that the coordinator has stored.
 
-        If the group has never read from the partition, this chooses where it begins. `loaded` may then not be done
+        If the group has never read from the partition, this chooses where it begins. `loaded` is then not done
         before `store_start`."""
         if self.error is not ErrorCode.NONE:
             return  # It was closed in the meantime.
@@ -173,23 +175,18 @@ class SharePartition:
         self.stored.load(stored)
         start_offset = stored.start_offset
         if start_offset == NO_START_OFFSET:
-            config = self._config()
             try:
-                first_offset = self._log.first_offset(config, self._clock.now_ms())
+                first_offset = self._log.first_offset(self._config(), self._clock.now_ms())
                 self._locks = RecordLocks(first_offset if first_copied is None else first_copied.offset)
             except StorageError as error:
                 logger.error("cannot look up where %s begins in %s: %s", self.identity.group_id, self.partition, error)
                 self.close(ErrorCode.KAFKA_STORAGE_ERROR)
-                return
-            # Without a stored start, nobody would notice that the log has deleted delayed jobs.
-            if config.share_auto_offset_reset != EARLIEST or config.share_delivery_delay_enable:
-                return
-        else:
-            # After an unclean election, the log may be shorter than before.
-            end_offset = max(self.partition.log.log_end_offset, self.partition.log.log_start_offset)
-            batches = [each for each in decoded_batches(stored.state_batches) if each.last_offset < end_offset]
-            self._locks = RecordLocks(min(start_offset, end_offset), batches)
-            self._dead_letters.add(found_dead(batches, self._config()))
+            return
+        # After an unclean election, the log may be shorter than before.
+        end_offset = max(self.partition.log.log_end_offset, self.partition.log.log_start_offset)
+        batches = [each for each in decoded_batches(stored.state_batches) if each.last_offset < end_offset]
+        self._locks = RecordLocks(min(start_offset, end_offset), batches)
+        self._dead_letters.add(found_dead(batches, self._config()))
         self.loaded.set_result(None)
 
     def load_after(
@@ -203,7 +200,7 @@ class SharePartition:
             self.close(error.code if isinstance(error, KafkaError) else ErrorCode.UNKNOWN_SERVER_ERROR)
 
     async def store_start(self) -> None:
-        """Store where the group begins. Otherwise, it could begin later after a failover and skip records."""
+        """Store where the group begins. Otherwise, a failover or a deletion could skip records without a trace."""
         code = await self._store(())
         if code is not ErrorCode.NONE:
             self.close(error_for_clients(code))
@@ -243,15 +240,10 @@ class SharePartition:
         config, fetched = self._config(), Fetched()
         if config.share_delivery_pause:
             return fetched
-        if config.share_delivery_delay_enable or self._delays is not None:
-            self._delay_jobs(config)
-        if lost := self._locks.drop_before(self.partition.log_start_offset, config):
-            logger.warning(
-                "share group %s in %s has lost up to %d records: the topic deleted them before they were finished",
-                self.identity.group_id,
-                self.partition,
-                lost,
-            )
+        if (delays := self._follow_delay_setting(config)) is not None:
+            delays.update(config)
+        else:
+            self._drop_deleted()
         while min(limits.records, limits.size_bytes, limits.ranges) > 0 and self._has_more(config):
             if fetched.acquired and self._locks.is_next_suspect(config):
                 break  # They are delivered alone, so the next request gets them.
@@ -326,16 +318,13 @@ class SharePartition:
         batch_end = next(batch.last for batch in found.batches if batch.last >= acquired[-1].last_offset)
         return not is_suspect and self._locks.next_offset > batch_end
 
-    def _delay_jobs(self, config: GroupConfig) -> None:
-        """Let members get only the jobs that are due."""
+    def _follow_delay_setting(self, config: GroupConfig) -> DeliveryDelays | None:
+        """Returns None if the group does not delay jobs."""
         if not config.share_delivery_delay_enable:
-            assert self._delays is not None
-            self._delays.end()
-            self._delays = None
-            return
-        if self._delays is None:
-            if not self.stored.has_start:
-                self.stored.begin(self._store(()))  # The group had no delays when this was loaded.
+            if self._delays is not None:
+                self._delays.end()
+                self._delays = None
+        elif self._delays is None:
             # Few groups need it.
             from millstream.broker.share_partitions.delivery_delays import DeliveryDelays
 
@@ -352,7 +341,7 @@ class SharePartition:
                 on_dead=self._store_dead,
                 skipped=self._skipped,
             )
-        self._delays.update(config)
+        return self._delays
 
     def _store_dead(self, dead: tuple[StateBatch, ...], reason: Reason) -> None:
         self.stored.begin(self._store_change(dead, reason))
@@ -416,6 +405,49 @@ class SharePartition:
     async def _store_released(self, batches: tuple[StateBatch, ...]) -> ErrorCode:
         async with self._releasing:
             return await self._store_change(batches, Reason.DELIVERED_TOO_OFTEN)
+
+    # --- deleted jobs ------------------------------------------------------------------------------------------
+
+    async def give_up_deleted(self, holes: Holes) -> bool:
+        """Report the jobs before the start of the log and in `holes`, and store that they are finished.
+
+        Returns whether that is done. Members keep their jobs, so it must be repeated for those that they release."""
+        if self.error is not ErrorCode.NONE or self.partition.check_leader(self.leader_epoch) is not ErrorCode.NONE:
+            return False
+        config, log_start_offset = self._config(), self.partition.log_start_offset
+        if (delays := self._follow_delay_setting(config)) is not None:
+            delays.drop_deleted(config)
+        else:
+            self._drop_deleted()
+        if holes.spans:
+            self._drop_holes(holes, config)
+        is_in_work = self._locks.has_in_work_before(log_start_offset)
+        self._notify()
+        await self.stored.settled()
+        if self.error is ErrorCode.NONE and self.stored.start_offset < self._locks.start_offset:
+            # The change could not be stored, or all deleted records were finished.
+            return await self.stored.begin(self._store(())) is ErrorCode.NONE and not is_in_work
+        return self.error is ErrorCode.NONE and not is_in_work
+
+    def _drop_deleted(self) -> None:
+        if lost := self._locks.drop_before(self.partition.log_start_offset):
+            self._report_lost(record_count(lost), "the topic deleted them")
+            self._store_dead(lost, Reason.DELETED)
+
+    def _drop_holes(self, holes: Holes, config: GroupConfig) -> None:
+        not_due = () if self._delays is None else self._delays.drop_holes(holes.spans, config)
+        if lost := merge(not_due + self._locks.drop_holes(holes.spans)):
+            self._report_lost(record_count(lost) + holes.later_count, "compaction removed them")
+            self._store_dead(lost, Reason.DELETED)
+
+    def _report_lost(self, count: int, cause: str) -> None:
+        logger.warning(
+            "share group %s in %s has lost up to %d records: %s before they were finished",
+            self.identity.group_id,
+            self.partition,
+            count,
+            cause,
+        )
 
     # --- locks -------------------------------------------------------------------------------------------------
 

@@ -41,8 +41,8 @@ class StoredState:
         states: ShareStateClient,
         loop: asyncio.AbstractEventLoop,
     ) -> None:
-        # Whether the coordinator has a start offset. A new state has none.
-        self.has_start = False
+        # The one that the coordinator has. A new state has none.
+        self.start_offset = NO_START_OFFSET
         self._identity = identity
         self._leader_epoch = leader_epoch
         self._states = states
@@ -53,7 +53,11 @@ class StoredState:
     def load(self, stored: ReadShareGroupStateResponsePartitionResult) -> None:
         """Continue the state that the coordinator returned."""
         self._epoch = stored.state_epoch
-        self.has_start = stored.start_offset != NO_START_OFFSET
+        self.start_offset = stored.start_offset
+
+    @property
+    def has_start(self) -> bool:
+        return self.start_offset != NO_START_OFFSET
 
     def is_replaced(self, summary: ShareSummary, *, had_start: bool) -> bool:
         """Whether the stored state does not continue this one. `had_start` is `has_start` before `summary`."""
@@ -73,7 +77,7 @@ class StoredState:
         )
         code = await self._states.write(identity.group_id, (identity.topic_id, identity.index), change)
         if code is ErrorCode.NONE:
-            self.has_start = True
+            self.start_offset = max(self.start_offset, change.start_offset)
         return code
 
     async def find_dead(self, dead: Sequence[DeadRecords]) -> ErrorCode:

@@ -65,6 +65,10 @@ class SharePartitionTable:
     def find(self, identity: SharePartitionId) -> SharePartition | None:
         return self._by_id.get(identity)
 
+    @property
+    def groups(self) -> set[str]:
+        return {identity.group_id for identity in self._by_id}
+
     def of_group(self, group_id: str) -> list[SharePartition]:
         return [each for identity, each in self._by_id.items() if identity.group_id == group_id]
 
@@ -75,14 +79,6 @@ class SharePartitionTable:
 
     def jobs(self, group_id: str) -> dict[SharePartitionId, Jobs]:
         return {each.identity: each.jobs for each in self.of_group(group_id) if each.loaded.done()}
-
-    def delayed_jobs(self) -> Counter[str]:
-        """The number of jobs that are not due yet, by group."""
-        counts: Counter[str] = Counter()
-        for identity, each in self._by_id.items():
-            if count := each.delayed_jobs_count:
-                counts[identity.group_id] += count
-        return counts
 
     def records_in_backoff(self) -> Counter[str]:
         """The number of released records that are not delivered again yet, by group."""

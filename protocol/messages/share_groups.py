@@ -128,13 +128,15 @@ DEAD_LETTERS_TAG = 10_000
 # In a group of the response: the group is paused.
 # In a partition: how many jobs are delayed, are in work and wait for their next attempt, and when the first delayed one
 # is due. These are numbers with spaces in between. The time is a Unix time in ms, or -1.
-# With DEAD_LETTERS_TAG in a request: the node counts the jobs of the named partitions, and writes nothing.
+# With DEAD_LETTERS_TAG in a request: the node counts the jobs of the named partitions.
 JOBS_TAG = 10_001
 # In a partition: not all due times are read yet, so more jobs may be delayed. It has no content.
 INCOMPLETE_TAG = 10_002
 # In a partition: how many locks have expired lately, a space, and the Unix time of the last one in ms. Readers ignore
 # further numbers.
 EXPIRED_LOCKS_TAG = 10_003
+# In a request: the node looks for deleted jobs of the groups in the named partitions from now on. It describes nothing.
+WATCH_TAG = 10_004
 
 
 class DescribeShareGroupOffsetsResponseTopic(Struct):

@@ -46,11 +46,12 @@ class Shown:
 def sum_anomalies(ledger: Ledger, shown: Shown, *, is_drained: bool) -> Iterator[Anomaly]:
     """All jobs are due, except those in `far_ahead`. `is_drained` says that a worker has had time for all others.
 
-    Until then, deleted jobs may count as waiting: only a worker makes the broker notice them."""
+    A deleted job is reported, unless a worker still has it."""
     open_jobs = ledger.produced - ledger.ran - ledger.dead_letters - ledger.deleted
     delayed = len(open_jobs & ledger.far_ahead)
+    held = min(shown.in_work, len(ledger.deleted))
     unfinished = shown.waiting + shown.delayed + shown.in_work
-    unfinished_max = len(ledger.produced - ledger.finished - ledger.dead_letters)
+    unfinished_max = len(ledger.produced - ledger.finished - ledger.dead_letters - ledger.deleted) + held
     if early := ledger.ran & ledger.far_ahead:
         yield Anomaly("early job", f"{sorted(early)} have run")
     if unfinished < len(open_jobs):
@@ -61,5 +62,5 @@ def sum_anomalies(ledger: Ledger, shown: Shown, *, is_drained: bool) -> Iterator
         yield Anomaly("job in a wrong state", f"{shown}, but {delayed} are delayed")
     elif is_drained and unfinished != delayed:
         yield Anomaly("job stalls", f"{shown}; {sorted(open_jobs - ledger.far_ahead)} have not run")
-    if is_drained and len(ledger.deleted) > ledger.reported_lost:
+    if len(ledger.deleted) > ledger.reported_lost + held:
         yield Anomaly("job vanished", f"{sorted(ledger.deleted)} are deleted, and {ledger.reported_lost} are reported")

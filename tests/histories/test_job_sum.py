@@ -18,7 +18,9 @@ LEDGER = Ledger(
     ("changes", "shown", "is_drained", "found"),
     [
         ({}, Shown(0, 1, 0), True, []),
-        ({"reported_lost": 0}, Shown(2, 1, 0), False, []),
+        ({}, Shown(1, 1, 0), False, []),
+        ({"reported_lost": 0}, Shown(0, 1, 2), False, []),
+        ({"reported_lost": 0}, Shown(2, 1, 0), False, ["job in two states", "job vanished"]),
         ({"reported_lost": 0}, Shown(0, 1, 0), True, ["job vanished"]),
         ({"dead_letters": set()}, Shown(0, 1, 0), False, ["job vanished"]),
         ({}, Shown(2, 1, 1), False, ["job in two states"]),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Set
 from copy import copy
 from dataclasses import dataclass, replace
 
@@ -11,6 +12,7 @@ from millstream.broker.groups.common.assignment import TargetAssignment, assign_
 from millstream.broker.groups.common.group import SESSION, Draft, update_epoch
 from millstream.broker.groups.common.member import JOIN_EPOCH, LEAVE_EPOCH
 from millstream.broker.groups.common.records import by_topic
+from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
@@ -61,6 +63,12 @@ class ShareGroups:
     def __init__(self, runtime: GroupRuntime, client: ShareStateClient) -> None:
         self._runtime = runtime
         self.states = GroupShareStates(runtime, client)
+
+    async def add_partitions(self, groups: Iterable[Group], topic_ids: Set[bytes]) -> None:
+        """These topics have new partitions."""
+        for group in groups:
+            if isinstance(group, ShareGroup) and not topic_ids.isdisjoint(group.states.names):
+                await self.states.create_added(group.group_id)
 
     async def heartbeat(
         self, context: RequestContext, request: ShareGroupHeartbeatRequest

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 from weakref import WeakValueDictionary
@@ -93,6 +94,24 @@ class GroupShareStates:
             # A topic is tried again as a whole. Otherwise, `added_later` could not tell which partitions are new.
             failed = {topic_id for (topic_id, _), code in results.items() if code}
             await self._finish_initializing(group_id, [each for each in results if each[0] not in failed])
+
+    async def create_added(self, group_id: str) -> None:
+        """Topics of the group have new partitions. Their jobs must be counted also if no member sends a heartbeat."""
+
+        def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
+            topics = group.cluster_topics()
+            states = group.states.without_deleted_topics(topics)
+            partitions = [
+                (one, index) for one, name in states.names.items() for index in range(len(topics[name].partitions))
+            ]
+            if added := states.added_later(partitions) - states.initializing:
+                decision.records.append(group.states_record(states.begin_initializing(added, {})))
+            decision.reply(reply, None)
+
+        with suppress(KafkaError):  # The next heartbeat creates them.
+            async with self._lock(group_id):
+                await self._ask(group_id, rule)
+            await self.create_missing(group_id)
 
     async def set_start_offsets(
         self, group_id: str, start_offsets: Mapping[Partition, int]

@@ -430,6 +430,18 @@ def test_unreadable_delay_is_logged_and_that_of_the_group_applies_when_there_is_
     assert "tomorrow" not in caplog.text
 
 
+def test_unreadable_delay_of_a_finished_job_is_not_logged_again_after_a_restart(jobs: Jobs, caplog) -> None:
+    write_with_unreadable_delay(jobs)
+    assert jobs.take() == [0, 1, 2]
+    jobs.answer(ACCEPT, 1)
+
+    jobs.restart_leader()
+    jobs.shared = jobs.open()
+
+    assert jobs.take() == [0, 2]
+    assert caplog.text.count("cannot be read") == 1
+
+
 def test_leader_warns_of_jobs_that_the_topic_deletes_earlier(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
     jobs.write(("deliver-after", 6 * 24 * HOUR_MS))
     jobs.take()

@@ -245,12 +245,13 @@ def test_records_before_the_start_of_the_log_are_dropped() -> None:
     acquired(locks, records_max=15)
     acknowledge(locks, 3, 9, RELEASE)
 
-    locks.drop_before(8, CONFIG)
+    assert locks.drop_before(8) == (StateBatch(3, 7, RecordState.ARCHIVED, 1),)
 
     assert acquired(locks, "B", records_max=1) == [(8, 9, 2)]
-    assert acknowledge(locks, 0, 2, ACCEPT) == [], "acknowledgements of dropped records are ignored"
+    assert acknowledge(locks, 0, 2, ACCEPT) == [(0, 2, RecordState.ACKNOWLEDGED, 1)], "its member still has it"
     acknowledge(locks, 10, 14, ACCEPT)
-    locks.drop_before(100, CONFIG)
+    locks.release("B", CONFIG)
+    locks.drop_before(100)
     assert (locks.start_offset, locks.end_offset) == (100, 100)
 
 
