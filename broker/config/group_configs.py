@@ -62,8 +62,8 @@ class GroupConfig:
     share_member_max_record_locks: int = integer(
         0,
         "How many records a member of a share group may hold at once from each broker, whatever it asks for. A batch "
-        "with more records is delivered in parts. 0 means no limit, until the member lets locks expire. Kafka does not "
-        "have this setting.",
+        "with more records is delivered in parts. With 0, only members that let locks expire have a limit, and new "
+        "ones that use librdkafka. Kafka does not have this setting.",
         unit="records",
         minimum=0,
     )

@@ -8,6 +8,7 @@ Not implemented:
 
 Unlike Kafka:
 - a batch with more records than share.partition.max.record.locks is delivered in parts.
+- librdkafka's members get few records at first, and more when they finish them in time.
 """
 
 from __future__ import annotations

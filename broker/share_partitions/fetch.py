@@ -33,6 +33,9 @@ PARTITIONS_AT_ONCE = 50
 # The longest wait of a member that holds as many records as it may. franz-go fetches ahead, and cannot acknowledge
 # them before it has the response.
 FULL_MEMBER_WAIT_MS = 50
+# Errors that last until a log is repaired. Clients fetch again at once, so the response waits as if it had no news.
+DAMAGE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR)
+DAMAGE_WAIT_MS = 1000
 
 
 class FetchSender(Sender, Protocol):
@@ -85,6 +88,8 @@ class FetchCall:
         left_ms = wait_until_ms - self._clock.monotonic_ms()
         if self._records_asked > 0 and not self._limits.records:
             left_ms = min(left_ms, FULL_MEMBER_WAIT_MS)
+        if self._errors:
+            left_ms = min(left_ms, DAMAGE_WAIT_MS)
         if self._has_news or left_ms <= 0 or self._session.has_ended:
             return await self._slices.run(self.response())
         return WaitingFetch(
@@ -93,7 +98,9 @@ class FetchCall:
 
     @property
     def _has_news(self) -> bool:
-        return bool(self._fetched or self._errors or self._acknowledged)
+        return bool(self._fetched or self._acknowledged) or any(
+            each.code not in DAMAGE for each in self._errors.values()
+        )
 
     def _find_partitions(self) -> Steps[Sequence[Partition]]:
         partitions = []
@@ -106,7 +113,7 @@ class FetchCall:
         return partitions
 
     def _read(self, share_partitions: Collection[SharePartition]) -> Steps[None]:
-        is_limited = yield from self._apply_member_limit()
+        held_max = yield from self._apply_member_limit()
         for share_partition in share_partitions:
             if self._session.has_ended:
                 return  # Nobody would release the records.
@@ -124,25 +131,30 @@ class FetchCall:
             else:
                 if fetched.acquired:
                     self._fetched[topic_partition] = fetched
+                    self._errors.pop(topic_partition, None)  # The log was repaired while the request waited.
             yield
-        if is_limited and self._fetched and not self._limits.records:
-            session = self._session
-            self._partitions.member_limits.filled(session.group_id, session.member_id, self._clock.monotonic_ms())
+        if held_max is not None and self._fetched and not self._limits.records:
+            session, now_ms = self._session, self._clock.monotonic_ms()
+            self._partitions.member_limits.filled(session.group_id, session.member_id, held_max, now_ms)
 
-    def _apply_member_limit(self) -> Steps[bool]:
-        """Returns whether the member has a limit. It is checked before each read, because locks expire meanwhile."""
+    def _apply_member_limit(self) -> Steps[int | None]:
+        """Returns how many records the member can have after this read. None if it has no limit.
+
+        It is checked before each read, because locks expire meanwhile."""
         group_id, member_id, members = self._session.group_id, self._session.member_id, self._partitions.member_limits
         if members.of(group_id, member_id, self._config) is None:
-            return False
+            return None
         held = 0
         for share_partition in self._opened:
             held += share_partition.held_by(member_id)
             yield
         if not held:
             members.emptied(group_id, member_id, self._config, self._clock.monotonic_ms())
-        limit = members.of(group_id, member_id, self._config) or self._records_asked
+        if (limit := members.of(group_id, member_id, self._config)) is None:
+            self._limits.records = self._records_asked
+            return None
         self._limits.records, self._limits.is_strict = max(0, min(self._records_asked, limit - held)), True
-        return True
+        return held + self._limits.records
 
     def _read_now(self, share_partitions: Collection[SharePartition]) -> bool:
         finish(self._read(share_partitions))

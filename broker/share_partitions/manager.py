@@ -21,6 +21,7 @@ from millstream.broker.share_partitions.fetch import FetchCall, FetchSender, ref
 from millstream.broker.share_partitions.sessions import (
     FINAL_EPOCH,
     FIRST_EPOCH,
+    RENEW_MIN_VERSION,
     Batches,
     Outcome,
     Sender,
@@ -171,6 +172,11 @@ class SharePartitionManager:
                 session = sessions.begin(group_id, member_id, named, sender.session)
             except KafkaError as error:
                 return refused_later(error, request.max_wait_ms, self._loop)
+            if sender.version < RENEW_MIN_VERSION:
+                software_name = sender.session.client_software_name
+                self._share_partitions.member_limits.joined(
+                    group_id, member_id, self.config_of(group_id), software_name
+                )
             await self._share_partitions.close_replaced(group_id)
         acknowledged = await self._members.acknowledge(
             session, sender, acknowledgements, is_renewal=request.is_renew_ack

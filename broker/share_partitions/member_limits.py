@@ -6,8 +6,9 @@ before it starts them. Some clients can neither ask for fewer nor renew a lock, 
 | the member | its limit |
 |---|---|
 | is in a group with `share.member.max.record.locks` | that number, at most |
+| is in another group, and is one of those clients | FIRST_RECORDS at first |
 | lets locks expire | a quarter of their number, at least 1 |
-| then finishes all that it may hold in a quarter of the lock duration | twice as high |
+| then finishes all that it may hold | what it would finish in half of the lock duration, at most twice as high |
 
 Nothing of this is stored. It ends with the member's session.
 """
@@ -21,16 +22,21 @@ from millstream.broker.config.group_configs import GroupConfig
 
 logger = logging.getLogger(__name__)
 
-# A slow member keeps this part of its records, and a fast one needs less than this part of the lock duration.
+# A member whose locks expire keeps this part of its records.
 FRACTION = 4
+FIRST_RECORDS = 10
+# librdkafka and the clients that are built on it, by the name of their software. They use v1 of ShareFetch, which can
+# neither limit a delivery nor renew a lock.
+_LIBRDKAFKA = ("librdkafka", "confluent-kafka")
 
 
 @dataclass(slots=True)
 class _Lowered:
-    """`filled_at_ms` is when the member got as many records as it may hold. None if it got fewer."""
+    """`filled` is when the member got as many records as it may hold, and their number. None if it got fewer."""
 
     records: int
-    filled_at_ms: int | None = None
+    has_expired: bool = False
+    filled: tuple[int, int] | None = None
 
 
 class MemberLimits:
@@ -45,12 +51,17 @@ class MemberLimits:
             return of_group or None
         return min(lowered.records, of_group or lowered.records)
 
+    def joined(self, group_id: str, member_id: str, config: GroupConfig, software_name: str) -> None:
+        """The member has begun a session, and cannot renew locks. Other clients get their records as from Kafka."""
+        if software_name.startswith(_LIBRDKAFKA) and not config.share_member_max_record_locks:
+            self._lowered.setdefault((group_id, member_id), _Lowered(FIRST_RECORDS))
+
     def expired(self, group_id: str, member_id: str, count: int) -> None:
         """So many locks of the member have expired together."""
         records = max(1, count // FRACTION)
         if (before := self._lowered.get((group_id, member_id))) is not None:
             records = min(records, before.records)
-        else:
+        if before is None or not before.has_expired:
             logger.warning(
                 "share group %s: member %s did not answer %d records before their locks expired, so it now gets fewer "
                 "(share.member.max.record.locks, share.record.lock.duration.ms)",
@@ -58,21 +69,22 @@ class MemberLimits:
                 member_id,
                 count,
             )
-        self._lowered[group_id, member_id] = _Lowered(records)
+        self._lowered[group_id, member_id] = _Lowered(records, has_expired=True)
 
-    def filled(self, group_id: str, member_id: str, now_ms: int) -> None:
-        """The member has received as many records as it may hold."""
+    def filled(self, group_id: str, member_id: str, count: int, now_ms: int) -> None:
+        """The member has received as many records as it may hold, or has asked for. It has `count` now."""
         if (lowered := self._lowered.get((group_id, member_id))) is not None:
-            lowered.filled_at_ms = now_ms
+            lowered.filled = now_ms, count
 
     def emptied(self, group_id: str, member_id: str, config: GroupConfig, now_ms: int) -> None:
         """The member holds no records, and asks for more."""
         lowered = self._lowered.get((group_id, member_id))
-        if lowered is None or lowered.filled_at_ms is None:
+        if lowered is None or lowered.filled is None:
             return
-        if now_ms - lowered.filled_at_ms < config.share_record_lock_duration_ms / FRACTION:
-            lowered.records *= 2
-        lowered.filled_at_ms = None
+        (filled_at_ms, count), lowered.filled = lowered.filled, None
+        in_time = count * config.share_record_lock_duration_ms // (2 * max(1, now_ms - filled_at_ms))
+        # A member that needs long for any number of records must not end with one at a time.
+        lowered.records = min(max(in_time, min(lowered.records, FIRST_RECORDS)), 2 * lowered.records)
         if lowered.records >= config.share_partition_max_record_locks:
             self.forget(group_id, member_id)
 

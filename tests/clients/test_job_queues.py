@@ -89,6 +89,14 @@ def test_worker_of_the_guide_holds_one_job_at_a_time(cluster: millstream.Cluster
     assert done == jobs
 
 
+def test_new_worker_gets_few_jobs_and_more_when_it_is_fast(cluster: millstream.Cluster) -> None:
+    configure_group(cluster.bootstrap, "starting", share_auto_offset_reset="earliest")
+    cluster.create_topic("starting")
+    deliver(producer(cluster.bootstrap), "starting", [{"value": b"%d" % number} for number in range(150)])
+
+    assert list(map(len, work(cluster, "starting", 150))) == [10, 20, 40, 80]
+
+
 def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: millstream.Cluster) -> None:
     cluster.create_topic("limited", partitions=3)
     configure_group(cluster.bootstrap, "limited", share_auto_offset_reset="earliest", share_member_max_record_locks="4")

@@ -2,10 +2,14 @@
 
 import pytest
 from support.share_groups.leader import QUEUE, RECORDS, LeaderWorld
-from support.share_groups.states import GROUP
+from support.share_groups.states import GROUP, PARTITION
 
+from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import Damage
+from millstream.broker.request import internal_session
+from millstream.broker.share_partitions.fetch import DAMAGE_WAIT_MS, FetchCall
 from millstream.broker.share_partitions.record_locks import REJECT, Acknowledgement
+from millstream.broker.share_partitions.sessions import ShareSession
 from millstream.broker.share_partitions.share_partition import FetchLimits
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -77,6 +81,41 @@ def test_records_before_a_known_damage_are_delivered():
 
     queue.log.record_damage(queue.log.active, [])
     assert queue.take() == list(range(DAMAGED, END))
+
+
+class Sender:
+    def __init__(self, partition):
+        self.find = lambda *_: partition
+        self.complete = lambda *_: None
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_fetch_waits_before_it_reports_damage_so_that_its_client_does_not_spin(is_repaired):
+    queue = Queue()
+    queue.take(DAMAGED)
+    queue.flip("value")
+    call = FetchCall(
+        ShareSession(GROUP, "m1", {PARTITION: None}, internal_session(1)),
+        Sender(queue.shared.partition),
+        {},
+        FetchLimits(records=END, size_bytes=1 << 20, batch_size=END, is_strict=False),
+        partitions=queue.share_partitions,
+        clock=queue.clock,
+        loop=queue.loop,
+        slices=Slices(queue.loop, now_ms=queue.clock.monotonic_ms),
+    )
+    waiting, responses = queue.run(call.run(60_000)), []
+    waiting.deliver_to(responses.append)
+
+    queue.loop.advance(DAMAGE_WAIT_MS - 1)
+    assert not responses
+    if is_repaired:
+        queue.flip("value")
+        queue.append(queue.shared.partition)
+    queue.loop.advance(1)
+
+    [data] = responses[0].responses[0].partitions
+    assert (bool(data.error_code), bool(data.acquired_records)) == (not is_repaired, is_repaired)
 
 
 def test_dead_letter_is_not_copied_from_a_damaged_batch():
