@@ -18,6 +18,7 @@ from millstream.broker.cli.kafka_cli_rewrites import (
     quota_entities,
     quota_filter,
 )
+from millstream.broker.cli.topic_patterns import name_filters, names_or_patterns
 
 Properties = Mapping[str, str]
 
@@ -103,6 +104,7 @@ _SCHEMA_PROPERTIES = {
 }
 _QUOTAS = Translation(flags={"--alter": ()}, options={"--add-config": ()}, rewrite=quota_entities)
 _TOPIC = Translation(options={"--topic": ()})
+_TOPICS = Translation(options={"--topic": ()}, rewrite=names_or_patterns)
 _USER = Translation(options={"--entity-name": ()})
 _GROUP = Translation(options={"--group": ()})
 _PLAN = Translation(options={"--reassignment-json-file": ()})
@@ -150,6 +152,10 @@ TRANSLATIONS: Mapping[str, Translation] = {
             "--tail": "use --from -5 for the last 5 records of each partition",
             "--output": "use --format json, or another format",
             "--grep": "search in the output, as in `millstream consume orders | grep text`",
+            **dict.fromkeys(
+                ("--include", "--whitelist"),
+                "this command reads one topic. `millstream topics list --matching REGEX` shows which ones match",
+            ),
         },
         rewrite=consumer_options,
     ),
@@ -171,8 +177,15 @@ TRANSLATIONS: Mapping[str, Translation] = {
         ),
         rewrite=producer_options,
     ),
-    "offsets": Translation(options={"--topic": (), "--time": ("--at",), **_BROKERS}),
-    "topics list": Translation(flags={"--exclude-internal": ()}),
+    "offsets": Translation(
+        options={"--topic": (), "--time": ("--at",), **_BROKERS},
+        flags={"--exclude-internal-topics": ("--exclude-internal",)},
+        unsupported=dict.fromkeys(
+            ("--partitions", "--topic-partitions"), "name partitions as in orders:0,1, or use --matching 'orders.*'"
+        ),
+        rewrite=names_or_patterns,
+    ),
+    "topics list": Translation(flags={"--exclude-internal": ()}, rewrite=name_filters),
     "topics create": _TOPIC,
     "topics describe": Translation(
         options={"--topic": ()},
@@ -180,9 +193,10 @@ TRANSLATIONS: Mapping[str, Translation] = {
             ("--under-replicated-partitions", "--unavailable-partitions", "--under-min-isr-partitions"),
             "`millstream cluster health` names the partitions that are not in sync",
         ),
+        rewrite=names_or_patterns,
     ),
-    "topics alter": _TOPIC,
-    "topics delete": _TOPIC,
+    "topics alter": _TOPICS,
+    "topics delete": _TOPICS,
     # kafka-delete-records asks for no confirmation.
     "records delete": Translation(
         options={"--offset-json-file": ("--yes", "--file"), "--offset": ("--to-offset",)},

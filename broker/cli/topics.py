@@ -11,7 +11,6 @@ import typer
 from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.options import (
     Json,
-    NamedPartitions,
     NamesOnly,
     did_you_mean,
     named_partitions,
@@ -19,8 +18,9 @@ from millstream.broker.cli.options import (
     parse_time_ms,
     suggesting,
 )
-from millstream.broker.cli.output import raise_all, show, show_json, show_result, show_rows
+from millstream.broker.cli.output import raise_all, say, show, show_json, show_result, show_rows
 from millstream.broker.cli.records import empty
+from millstream.broker.cli.topic_patterns import Matching, chosen_topics, matching_topics
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import check
@@ -48,13 +48,15 @@ _TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")
 app.command("empty", cls=KafkaCommand)(empty)
 
-Names = Annotated[list[str], typer.Argument(metavar="TOPIC", help="Names of the topics.")]
+Names = Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics.")]
+ExcludeInternal = Annotated[bool, typer.Option("--exclude-internal", help="Leave out internal topics.")]
 
 
 @app.command("list", cls=KafkaCommand)
 def list_topics(
     client: Client,
     internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
+    matching: Matching = None,
     names: NamesOnly = False,
     as_json: Json = False,
 ) -> None:
@@ -64,6 +66,7 @@ def list_topics(
     Examples:
       millstream topics list
       millstream topics list --internal --json
+      millstream topics list --matching 'orders.*'
     """
     rows = [
         {
@@ -75,11 +78,14 @@ def list_topics(
         for topic in client.topics(None)
         if internal or not topic.is_internal
     ]
+    if matching:
+        wanted = set(matching_topics(client, matching, internal=internal))
+        rows = [row for row in rows if row["topic"] in wanted]
     if names:
         show(*(str(row["topic"]) for row in rows))
         return
     columns = {"topic": "TOPIC", "partitions": "PARTITIONS", "replicas": "REPLICAS"}
-    show_rows(rows, columns=columns, as_json=as_json, empty="There are no topics.")
+    show_rows(rows, columns=columns, as_json=as_json, empty="No topic matches." if matching else "There are no topics.")
 
 
 @app.command("create", cls=KafkaCommand)
@@ -139,6 +145,8 @@ def describe_topics(
     topics: Annotated[
         list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics. Default: all.")
     ] = None,
+    matching: Matching = None,
+    exclude_internal: ExcludeInternal = False,
     as_json: Json = False,
 ) -> None:
     """Show the leader, replicas and in-sync replicas of each partition, and the settings of the topics.
@@ -148,8 +156,11 @@ def describe_topics(
       millstream topics describe orders
       millstream topics describe --json
     """
-    with suggesting(client, topics or []):
-        found = client.topics(topics or None)
+    wanted = topics or None
+    if matching:
+        wanted = chosen_topics(client, topics, matching, internal=not exclude_internal)
+    with suggesting(client, wanted or []):
+        found = [topic for topic in client.topics(wanted) if not (exclude_internal and topic.is_internal)]
     configs = describe_topics_configs(client, [topic.name or "" for topic in found])
     described: list[dict[str, Any]] = [
         {
@@ -212,39 +223,55 @@ def _add_first_offsets(client: Client, topic: str, rows: list[dict[str, object]]
 @app.command("alter", cls=KafkaCommand)
 def alter_topic(
     client: Client,
-    topic: Annotated[str, typer.Argument(help="Name of the topic.")],
     partitions: Annotated[
         int, typer.Option("--partitions", "-p", min=1, help="New total number of partitions. It can only grow.")
     ],
+    topic: Annotated[str | None, typer.Argument(help="Name of the topic.")] = None,
+    matching: Matching = None,
     as_json: Json = False,
 ) -> None:
     """Add partitions to a topic. To change its settings, use `millstream configs alter`.
 
-    New records may then go to another partition than older records with the same key.
+    New records may then go to another partition than older records with the same key. --matching leaves out internal
+    topics.
 
     \b
     Example:
       millstream topics alter orders --partitions 12
     """
-    add_partitions(client, topic, partitions)
-    show_result(
-        {"topic": topic, "partitions": partitions}, f"Topic {topic} now has {partitions} partitions.", as_json=as_json
-    )
+    altered, failures = [], []
+    for name in chosen_topics(client, None if topic is None else [topic], matching, internal=False):
+        try:
+            add_partitions(client, name, partitions)
+        except KafkaError as error:
+            failures.append(error)
+            continue
+        altered.append({"topic": name, "partitions": partitions})
+        if not as_json:
+            say(f"Topic {name} now has {partitions} partitions.")
+    if as_json and altered:
+        show_json(altered if matching else altered[0])
+    raise_all(failures)
 
 
 @app.command("delete", cls=KafkaCommand)
 def delete_topics(
     client: Client,
-    topics: Names,
+    topics: Names = None,
+    matching: Matching = None,
     if_exists: Annotated[bool, typer.Option("--if-exists", help="Ignore topics that do not exist.")] = False,
     as_json: Json = False,
 ) -> None:
     """Delete topics with all their records.
 
+    --matching leaves out internal topics. `millstream topics list --matching` shows what it would delete.
+
     \b
-    Example:
+    Examples:
       millstream topics delete orders payments
+      millstream topics delete --matching 'test-.*'
     """
+    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists)
     existing = {found.name or "" for found in client.topics(None)}
     wanted = [topic for topic in topics if topic in existing or not if_exists]
     response = send_delete(client, wanted)
@@ -279,7 +306,11 @@ _NAMED_TIMES = {
 
 def offsets(
     client: Client,
-    topics: NamedPartitions,
+    topics: Annotated[
+        list[str] | None, typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions.")
+    ] = None,
+    matching: Matching = None,
+    exclude_internal: ExcludeInternal = False,
     at: Annotated[
         str | None,
         typer.Option(
@@ -303,7 +334,7 @@ def offsets(
       millstream offsets orders:0,1 --at 2026-01-31T12:00:00
       millstream offsets orders --at max-timestamp --json
     """
-    wanted = named_partitions(client, topics)
+    wanted = named_partitions(client, chosen_topics(client, topics, matching, internal=not exclude_internal))
     if at is None:
         earliest, latest = first_offsets(client, wanted), end_offsets(client, wanted)
         rows = [

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from millstream.broker.security.client import ClientSecurity
 
 RETRY_BACKOFF_S = 0.1
+_TOPIC_NAME_RULE = "this is not a valid name. A name has up to 249 ASCII letters, digits, '.', '_' and '-'"
 
 # Key types of FindCoordinator.
 GROUP_KEY = 0
@@ -206,7 +207,8 @@ class Client:
         for topic in response.topics:
             if topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and not create:
                 raise UnknownTopic(f"topic {topic.name} does not exist")
-            check(topic.error_code, None, about=f"topic {topic.name}")
+            rule = _TOPIC_NAME_RULE if topic.error_code == ErrorCode.INVALID_TOPIC_EXCEPTION else None
+            check(topic.error_code, rule, about=f"topic {topic.name}")
         return response.topics
 
     def partitions(self, topic: str, *, create: bool = False) -> list[int]:

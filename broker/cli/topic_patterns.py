@@ -1,0 +1,77 @@
+"""Topics that are chosen with a regular expression, as with `--topic` of kafka-topics and kafka-get-offsets.
+
+Kafka reads every value as a pattern, so `--delete --topic a.b` also deletes `a-b`. Here, a valid name is only a name.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import UnknownTopic
+from millstream.broker.patterns import name_matcher
+
+Matching = Annotated[
+    list[str] | None,
+    typer.Option("--matching", metavar="REGEX", help="Topics whose whole name matches this regular expression."),
+]
+
+# `offsets` accepts partitions after the name.
+_NAME = re.compile(r"[a-zA-Z0-9._-]*(:[0-9,]*)?")
+# Kafka's tools accept lists such as `orders, payments`. The comma of a repetition such as {1,3} is none of these.
+_LIST_COMMA = re.compile(r",(?![0-9]*\})")
+
+
+def names_or_patterns(arguments: Sequence[str]) -> list[str]:
+    """Replace `--topic` with `--matching` where its value is not a name."""
+    return _replaced(arguments, is_filter=False)
+
+
+def name_filters(arguments: Sequence[str]) -> list[str]:
+    """Replace every `--topic` with `--matching`, for a command that has no topics as arguments."""
+    return _replaced(arguments, is_filter=True)
+
+
+def _replaced(arguments: Sequence[str], *, is_filter: bool) -> list[str]:
+    replaced: list[str] = []
+    rest = list(arguments)
+    while rest and rest[0] != "--":
+        argument = rest.pop(0)
+        option, has_value, value = argument.partition("=")
+        if option != "--topic" or not (has_value or rest):
+            replaced.append(argument)
+            continue
+        value = value if has_value else rest.pop(0)
+        if not _NAME.fullmatch(value):
+            replaced += ["--matching", _LIST_COMMA.sub("|", value.replace(" ", "").strip("\"'"))]
+        else:
+            replaced += ["--matching", re.escape(value)] if is_filter else ["--topic", value]
+    return replaced + rest
+
+
+def matching_topics(client: Client, patterns: Sequence[str], *, internal: bool) -> list[str]:
+    """The sorted names that match one of the patterns. Raises KafkaError if a pattern is invalid."""
+    matchers = [name_matcher(pattern) for pattern in patterns]
+    names = [topic.name or "" for topic in client.topics(None) if internal or not topic.is_internal]
+    return [name for name in names if any(matches(name) for matches in matchers)]
+
+
+def chosen_topics(
+    client: Client,
+    names: Sequence[str] | None,
+    patterns: Sequence[str] | None,
+    *,
+    internal: bool,
+    may_be_none: bool = False,
+) -> list[str]:
+    """The named topics, and those that match. Raises UnknownTopic if the patterns match nothing."""
+    if not names and not patterns:
+        raise typer.BadParameter("name a topic, such as orders, or use --matching 'orders.*'", param_hint="TOPIC")
+    found = matching_topics(client, patterns, internal=internal) if patterns else []
+    if patterns and not found and not may_be_none:
+        raise UnknownTopic(f"no topic matches the regular expression {' or '.join(patterns)}")
+    return list(dict.fromkeys([*(names or ()), *found]))
