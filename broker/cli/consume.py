@@ -119,7 +119,7 @@ def consume_topic(
                 group,
                 topic,
                 partitions=None if partition is None else partitions,
-                start_of=lambda assigned: start_positions(client, assigned, start),
+                start_of=lambda assigned: start_positions(client, assigned, start, read_committed=read_committed),
                 follow=follow,
                 read_committed=read_committed,
             )
