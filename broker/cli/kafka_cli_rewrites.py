@@ -9,6 +9,7 @@ import typer
 
 from millstream.broker.cli.reassignment_files import read_partitions, read_topics
 from millstream.broker.config.properties import read_properties_file
+from millstream.protocol.primitives import STRING_SIZE_MAX
 
 # The levels of metadata.version that Kafka's releases use.
 RELEASES = {
@@ -34,6 +35,8 @@ _CONFIG_ENTITIES = {
     "groups": "group",
     "client-metrics": "client-metrics",
 }
+# Names of loggers are settings, too.
+_SETTING_NAME = re.compile(r"[\w.$-]{1,500}")
 # Between settings, but not inside of brackets: a=1,b=[2,3]
 _COMMA = re.compile(r",(?![^\[]*\])")
 
@@ -85,7 +88,13 @@ def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list
 
 def _in_file(path: str) -> Iterable[tuple[str, str]]:
     """As in Kafka, brackets around a list are optional."""
-    return [(key, value.removeprefix("[").removesuffix("]")) for key, value in read_properties_file(path).items()]
+    settings = read_properties_file(path)
+    for key, value in settings.items():
+        if not _SETTING_NAME.fullmatch(key):
+            raise typer.BadParameter(f"{path} must have lines of the form name=value, with the names of settings")
+        if len(value.encode(errors="replace")) > STRING_SIZE_MAX:
+            raise typer.BadParameter(f"{path} has a value of more than {STRING_SIZE_MAX:,} bytes")
+    return [(key, value.removeprefix("[").removesuffix("]")) for key, value in settings.items()]
 
 
 def config_entity(arguments: Sequence[str]) -> list[str]:

@@ -6,6 +6,7 @@ A line is `topic,partition,offset`, or `group,topic,partition,offset` for severa
 from __future__ import annotations
 
 import csv
+import re
 from collections.abc import Mapping, Sequence
 
 import typer
@@ -13,8 +14,15 @@ import typer
 from millstream.broker.client.client import TopicPartition
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.text import plain_text
+from millstream.protocol.primitives import STRING_SIZE_MAX
 
 DELIMITERS = (",", ";", "\t")
+HEADING = ["topic", "partition", "offset"]
+# A longer name cannot be sent.
+LINE_BYTES_MAX = STRING_SIZE_MAX
+
+_LINE_BREAK = re.compile(r"\r\n|\r|\n")
+_NUMBER = re.compile(r"\d{1,19}")
 
 # By group. None has the offsets for all groups that are not named.
 GroupOffsets = dict[str | None, dict[TopicPartition, int]]
@@ -40,25 +48,42 @@ def read_group_offsets(path: str) -> GroupOffsets:
     """Lines without a group are for all groups. Raises OSError and typer.BadParameter."""
     found: GroupOffsets = {}
     try:
-        lines = read_text_file(path).splitlines()
+        lines = _LINE_BREAK.split(read_text_file(path))
     except TextFileError as error:
         raise typer.BadParameter(f"{path} {error}") from None
-    for number, fields in enumerate(csv.reader(lines, delimiter=_delimiter(lines), skipinitialspace=True), 1):
-        if not any(field.strip() for field in fields):
+    for number, line in enumerate(lines, 1):
+        if len(line.encode()) > LINE_BYTES_MAX:
+            raise typer.BadParameter(f"{path}, line {number} is too long for the form topic,partition,offset")
+    delimiter = _delimiter(lines)
+    for number, line in enumerate(lines, 1):
+        fields = _fields(line, delimiter)
+        if not fields or (not found and _is_heading(fields)):
             continue
         if not _is_offset(fields):
             raise typer.BadParameter(f"{path}, line {number} must have the form topic,partition,offset")
         *names, partition, offset = fields
         offsets = found.setdefault(names[0] if len(names) == 2 else None, {})
-        offsets[names[-1], int(partition)] = int(offset)
+        offsets[names[-1].strip(), int(partition)] = int(offset)
     return found
 
 
 def _delimiter(lines: Sequence[str]) -> str:
     """In many countries, spreadsheets write semicolons into CSV files."""
-    first = [line for line in lines if line.strip()][:1]
-    return next((each for each in DELIMITERS if any(map(_is_offset, csv.reader(first, delimiter=each)))), ",")
+    first = [line for line in lines if line.strip("".join(DELIMITERS) + " ")][:2]  # one may be the heading
+    return next((each for each in DELIMITERS if any(_is_offset(_fields(line, each)) for line in first)), ",")
+
+
+def _fields(line: str, delimiter: str) -> list[str]:
+    """Without the empty columns that spreadsheets add at the end."""
+    fields = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])
+    while fields and not fields[-1].strip():
+        fields.pop()
+    return fields
+
+
+def _is_heading(fields: Sequence[str]) -> bool:
+    return [field.strip().lower() for field in fields] in (HEADING, ["group", *HEADING])
 
 
 def _is_offset(fields: Sequence[str]) -> bool:
-    return len(fields) in (3, 4) and all(field.strip().isdecimal() for field in fields[-2:])
+    return len(fields) in (3, 4) and all(_NUMBER.fullmatch(field.strip()) for field in fields[-2:])

@@ -23,6 +23,8 @@ from millstream.broker.config.text_files import TextFileError, parse_json, read_
 VERSION = 1
 # In "log_dirs": lets the broker choose its data directory.
 ANY_DIRECTORY = "any"
+SHOWN_LENGTH_MAX = 200
+TOPIC_NAME_LENGTH_MAX = 249
 
 
 def read_replicas(path: str) -> dict[tuple[str, int], list[int]]:
@@ -30,7 +32,7 @@ def read_replicas(path: str) -> dict[tuple[str, int], list[int]]:
     replicas = {}
     for one in _read(path, "partitions", {"topic": str, "partition": int, "replicas": list}):
         if not all(type(node) is int for node in one["replicas"]):
-            raise typer.BadParameter(f"{path}: the replicas must be the ids of nodes, unlike {json.dumps(one)}")
+            raise typer.BadParameter(f"{path}: the replicas must be the ids of nodes, unlike {_shown(one)}")
         key = one["topic"], one["partition"]
         if key in replicas:
             raise typer.BadParameter(f"{path} names partition {key[0]}-{key[1]} twice")
@@ -103,7 +105,12 @@ def _read(path: str, key: str, fields: Mapping[str, type]) -> list[dict[str, Any
         raise typer.BadParameter(f"{path} has no {key}")
     for one in objects:
         if not isinstance(one, dict) or not all(type(one.get(name)) is kind for name, kind in fields.items()):
-            raise typer.BadParameter(
-                f"{path}: each of the {key} needs {' and '.join(fields)}, unlike {json.dumps(one)}"
-            )
+            raise typer.BadParameter(f"{path}: each of the {key} needs {' and '.join(fields)}, unlike {_shown(one)}")
+        if "topic" in fields and len(one["topic"]) > TOPIC_NAME_LENGTH_MAX:
+            raise typer.BadParameter(f"{path}: the name of a topic is too long in {_shown(one)}")
     return objects
+
+
+def _shown(value: Any) -> str:
+    text = json.dumps(value)
+    return text if len(text) <= SHOWN_LENGTH_MAX else f"{text[:SHOWN_LENGTH_MAX]}..."

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import codecs
 import json
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -59,8 +60,7 @@ def parse_json(text: str, parse_float: Callable[[str], float] | None = None) -> 
 def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     fields = dict(pairs)
     if len(fields) < len(pairs):
-        names = [name for name, _ in pairs]
-        repeated = next(name for name in names if names.count(name) > 1)
+        repeated = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
         raise ValueError(f'an object has "{repeated}" twice')
     return fields
 
