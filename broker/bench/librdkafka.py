@@ -15,6 +15,7 @@ from millstream.broker.bench.cluster import BenchError
 from millstream.broker.bench.payload import IDENTITY, IDENTITY_BYTES, IDENTITY_HEADER, identity_of, make_key
 from millstream.broker.bench.spec import WorkerSpec
 from millstream.broker.bench.window import DRAIN_NS, NS_PER_S, Tally, Window, overdue
+from millstream.broker.installation import how_to_install
 
 _POLL_S = 0.05
 # poll() rounds its timeout down to milliseconds. A shorter timeout would make the loop spin.
@@ -31,7 +32,8 @@ def import_confluent_kafka() -> Any:
     try:
         import confluent_kafka
     except ImportError:
-        raise BenchError("--client librdkafka needs the confluent-kafka package: pip install confluent-kafka") from None
+        advice = how_to_install("confluent-kafka")
+        raise BenchError(f"--client librdkafka needs the confluent-kafka package: {advice}") from None
     return confluent_kafka
 
 

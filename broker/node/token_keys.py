@@ -8,6 +8,7 @@ import urllib.request
 
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.installation import how_to_install_extra
 from millstream.broker.security.oauthbearer import TokenKeys, TokenRules
 
 logger = logging.getLogger(__name__)
@@ -41,7 +42,7 @@ class TokenKeySource:
         try:
             self.keys.load(_fetch(self._url))
         except ImportError:
-            raise ConfigError("OAUTHBEARER needs PyJWT: install millstream[oauth]", key=None) from None
+            raise ConfigError(f"OAUTHBEARER needs PyJWT: {how_to_install_extra('oauth')}", key=None) from None
         except (OSError, ValueError) as error:
             key = "sasl.oauthbearer.jwks.endpoint.url"
             raise ConfigError(f"{key}: no keys from {self._url}: {error}", key=key) from None

@@ -13,6 +13,7 @@ from functools import lru_cache
 from importlib.util import find_spec
 from typing import Any, Protocol
 
+from millstream.broker.installation import how_to_install_extra
 from millstream.broker.schemas.errors import RegistryError, invalid_schema
 from millstream.broker.schemas.records import AVRO, StoredSchema
 from millstream.broker.schemas.state import RegistryState
@@ -101,7 +102,7 @@ def parse_text(kind: str, text: str, references: References, is_new: bool, norma
         raise invalid_schema(f"Invalid schema type {kind}")
     if kind not in supported_types():
         raise invalid_schema(
-            f"schemas of the type {kind} need more Python packages: install millstream[schemas] on all nodes"
+            f"schemas of the type {kind} need more Python packages on all nodes: {how_to_install_extra('schemas')}"
         )
     content: SchemaModel
     try:

@@ -9,6 +9,7 @@ from typing import Any
 from urllib.parse import quote
 from uuid import UUID
 
+from millstream.broker.installation import how_to_install_extra
 from millstream.broker.schemas.subjects import qualified
 from millstream.broker.schemas.value_framing import SchemaName
 
@@ -90,7 +91,5 @@ def require_packages(kind: str, needed: Mapping[str, tuple[str, ...]]) -> None:
             is_installed = False
         if not is_installed:
             package = _PACKAGES.get(module, module)
-            raise ValueError(
-                f"values with a schema of the type {kind} need the package {package}: run `pip install {package}`, or "
-                "install millstream[schemas]"
-            )
+            advice = how_to_install_extra("schemas")
+            raise ValueError(f"values with a schema of the type {kind} need the package {package}: {advice}")

@@ -10,6 +10,7 @@ from functools import partial
 from types import ModuleType
 
 from millstream.broker.config import ConfigError
+from millstream.broker.installation import how_to_install_extra
 from millstream.broker.security.login import ClientExchange, PlainClient
 from millstream.broker.security.scram import SCRAM_MECHANISMS, ScramClient
 
@@ -55,7 +56,7 @@ def load_kerberos() -> ModuleType:
         from millstream.broker.security import kerberos
     except ImportError as error:
         raise ConfigError(
-            f"GSSAPI needs the package gssapi: install millstream[kerberos] ({error})", key=None
+            f"GSSAPI needs the package gssapi ({error}): {how_to_install_extra('kerberos')}", key=None
         ) from None
     return kerberos
 

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
 from millstream.broker.config import ConfigError
+from millstream.broker.installation import how_to_install_extra
 from millstream.broker.tiering.cloud_options import (
     CLIENT_OPTIONS,
     UPLOAD_PART_BYTES,
@@ -34,7 +35,7 @@ class CloudStore:
             import obstore
         except ImportError:
             raise ConfigError(
-                "tiered storage needs the package obstore: install millstream[tiered]",
+                f"tiered storage needs the package obstore: {how_to_install_extra('tiered')}",
                 key="remote.log.storage.system.enable",
             ) from None
         self._obstore = obstore

@@ -13,5 +13,5 @@ from millstream.broker.security.client import load_kerberos
 def test_missing_package_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "millstream.broker.security.kerberos", raising=False)
     monkeypatch.setitem(sys.modules, "gssapi", None)
-    with pytest.raises(ConfigError, match=r"install millstream\[kerberos\]"):
+    with pytest.raises(ConfigError, match=r"pip install .*'gssapi>="):
         load_kerberos()

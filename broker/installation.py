@@ -1,0 +1,95 @@
+"""Says how to add optional packages to this installation of Millstream.
+
+`pip install millstream[tiered]` is no such advice: it may reach another Python, and Millstream may have come from a
+folder or from git. So the commands name this Python, and the packages of the extra.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+import sys
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+from importlib.util import find_spec
+from pathlib import Path
+
+# Only our Docker image has both.
+_IMAGE_PREFIX, _IMAGE_FILE = "/opt/millstream", "/etc/kafka/docker/run"
+# uvx keeps its environments in such folders of uv's cache. Nothing may be installed there.
+_UV_CACHE = re.compile(r"(archive|environments)-v\d+")
+_OF_EXTRA = re.compile(r"""(.+?)\s*;\s*extra\s*==\s*["'](.+)["']""")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Installation:
+    """`source` is the folder or URL that Millstream came from, or its name."""
+
+    prefix: Path
+    python: str
+    installer: str = "pip"
+    source: str = "millstream"
+    has_pip: bool = True
+    is_image: bool = False
+
+    def advice(self, packages: Sequence[str]) -> str:
+        """The end of a sentence, such as "run `pipx inject millstream obstore`"."""
+        with_pip = shlex.join([self.python, "-m", "pip", "install", *packages])
+        if self.is_image:
+            return f"build an image from this one, with the lines `USER root`, `RUN {with_pip}` and `USER millstream`"
+        if any(_UV_CACHE.fullmatch(part) for part in self.prefix.parts):
+            added = [word for package in packages for word in ("--with", package)]
+            return f"start it with `{shlex.join(['uvx', '--from', self.source, *added, 'millstream'])}`"
+        if self.prefix.parent.name == "venvs" and (self.prefix / "pipx_metadata.json").exists():
+            return f"run `{shlex.join(['pipx', 'inject', self.prefix.name, *packages])}`"
+        if self.has_pip:
+            return f"run `{with_pip}`"
+        if self.installer == "uv":
+            return f"run `{shlex.join(['uv', 'pip', 'install', '--python', self.python, *packages])}`"
+        return f"run `{shlex.join(['pip', '--python', self.python, 'install', *packages])}`"
+
+
+@cache  # every record with a schema may ask
+def how_to_install_extra(extra: str) -> str:
+    """The end of a sentence that says how to get the packages of an extra in pyproject.toml."""
+    # Imported late: it takes long, and is only needed for errors.
+    from importlib import metadata
+
+    try:
+        requirements = metadata.requires("millstream") or []
+    except metadata.PackageNotFoundError:
+        requirements = []
+    packages = [found[1] for found in map(_OF_EXTRA.fullmatch, requirements) if found and found[2] == extra]
+    # Without them, it runs from a checkout that is not installed.
+    return how_to_install(*packages or [f"{Path(__file__).resolve().parents[1]}[{extra}]"])
+
+
+def how_to_install(*packages: str) -> str:
+    """The end of a sentence that says how to install these packages beside Millstream."""
+    from importlib import metadata
+
+    installer, origin = "", None
+    for distribution in metadata.distributions(name="millstream"):
+        installer = installer or (distribution.read_text("INSTALLER") or "").strip()
+        origin = origin or distribution.read_text("direct_url.json")
+    return Installation(
+        prefix=Path(sys.prefix),
+        python=sys.executable,
+        installer=installer,
+        source=source_of(origin) if origin else "millstream",
+        has_pip=find_spec("pip") is not None,
+        is_image=sys.prefix == _IMAGE_PREFIX and os.path.exists(_IMAGE_FILE),
+    ).advice(packages)
+
+
+def source_of(direct_url: str) -> str:
+    """What was installed, from the content of direct_url.json (PEP 610). That file has no passwords."""
+    origin = json.loads(direct_url)
+    control = origin.get("vcs_info")
+    if control is None:
+        return str(origin["url"])
+    revision = control.get("requested_revision")
+    return f"{control['vcs']}+{origin['url']}" + (f"@{revision}" if revision else "")
