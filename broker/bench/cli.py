@@ -13,7 +13,8 @@ BootstrapServers = Annotated[
         "--bootstrap-server",
         "-b",
         envvar=["MILLSTREAM_BOOTSTRAP_SERVERS", "KAFKA_BOOTSTRAP_SERVERS"],
-        help="Address of at least one broker: host:port,...",
+        metavar="HOST:PORT,...",
+        help="Address of at least one broker of the cluster.",
     ),
 ]
 CommandConfig = Annotated[

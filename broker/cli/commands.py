@@ -10,6 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from millstream import __version__
+from millstream.broker.cli.help_pages import HelpCommand, HelpGroup
 from millstream.broker.cli.kafka_cli_compat import KafkaCommand
 from millstream.broker.cli.options import with_client
 
@@ -69,6 +70,7 @@ def app_for(arguments: Sequence[str]) -> typer.Typer:
     called = next((argument for argument in arguments if not argument.startswith("-")), None)
     app = typer.Typer(
         name="millstream",
+        cls=HelpGroup,
         no_args_is_help=True,
         # Typer's stack traces show the values of variables, which may be secrets.
         pretty_exceptions_enable=False,
@@ -87,7 +89,10 @@ def app_for(arguments: Sequence[str]) -> typer.Typer:
             for subcommand in command.registered_commands:
                 assert subcommand.callback is not None
                 subcommand.callback = with_client(subcommand.callback)
-            app.add_typer(command, name=name)
+                if subcommand.cls is None or not issubclass(subcommand.cls, HelpCommand):
+                    subcommand.cls = HelpCommand
+            own = command.info.cls
+            app.add_typer(command, name=name, cls=own if isinstance(own, type) else HelpGroup)
         else:
             app.command(name, cls=KafkaCommand)(with_client(command))
     return app

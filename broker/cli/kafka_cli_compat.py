@@ -4,6 +4,7 @@
     kafka-console-consumer --topic t --from-beginning     millstream consume t --from beginning
     kafka-console-producer --topic t --property k=v       millstream produce t ...
     kafka-topics --describe --topic t                     millstream topics describe t
+    kafka-topics --describe --topic 't.*'                 millstream topics describe --matching 't.*'
     kafka-delete-records --offset-json-file f             millstream records delete --file f --yes
     kafka-consumer-groups --describe --group g            millstream groups describe g
     kafka-share-groups --describe --group g               millstream groups describe g
@@ -30,8 +31,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 import typer
-from typer.core import TyperCommand, TyperGroup, TyperOption
+from typer.core import TyperOption
 
+from millstream.broker.cli.help_pages import HelpCommand, HelpGroup
 from millstream.broker.cli.kafka_cli_options import ACTIONS, TRANSLATIONS, Properties, Translation
 from millstream.broker.cli.kafka_cli_rewrites import names_quota_entity
 
@@ -40,11 +42,11 @@ _EXAMPLE = re.compile(r"Examples?:\n *(.+)")
 OVERRIDABLE = {"--bootstrap-server", "--command-config", "--timeout", "--config", "--data", "--port", "--log-level"}
 
 
-# Typer has its own copy of click, and exports only this subclass.
+# Newer versions of typer have their own copy of click, and export only this subclass.
 UsageError: Any = typer.BadParameter.__mro__[1]
 
 
-class KafkaCommand(TyperCommand):
+class KafkaCommand(HelpCommand):
     """A command that also accepts the options of Kafka's tool, and refuses contradictions as that does."""
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
@@ -60,7 +62,7 @@ class KafkaCommand(TyperCommand):
             raise
 
 
-class KafkaGroup(TyperGroup):
+class KafkaGroup(HelpGroup):
     """A group of subcommands that also accepts a subcommand as an option, as in `topics --list`."""
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]

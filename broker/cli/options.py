@@ -106,9 +106,7 @@ def with_client(command: Callable[..., None]) -> Callable[..., None]:
 
     cluster = inspect.signature(_cluster_options)
     own = [parameter for parameter in inspect.signature(command).parameters.values() if parameter.name != name]
-    run.__signature__ = cluster.replace(parameters=[*own, *cluster.parameters.values()])  # type: ignore[attr-defined]
-    del hints[name]
-    run.__annotations__ = hints | get_type_hints(_cluster_options, include_extras=True)
+    _declare(run, [*own, *cluster.parameters.values()], hints | get_type_hints(_cluster_options, include_extras=True))
     return run
 
 
@@ -123,7 +121,6 @@ def with_options(options: Callable[..., Any]) -> Callable[[Callable[..., None]],
     def replace(command: Callable[..., None]) -> Callable[..., None]:
         hints = get_type_hints(command, include_extras=True)
         name = next(name for name, hint in hints.items() if hint == kind)
-        del hints[name]
 
         @wraps(command)
         def run(**given: Any) -> None:
@@ -136,11 +133,19 @@ def with_options(options: Callable[..., Any]) -> Callable[[Callable[..., None]],
             for parameter in signature.parameters.values()
             for each in (declared.values() if parameter.name == name else [parameter])
         ]
-        run.__signature__ = signature.replace(parameters=parameters)  # type: ignore[attr-defined]
-        run.__annotations__ = hints | option_hints
+        _declare(run, parameters, hints | option_hints)
         return run
 
     return replace
+
+
+def _declare(command: Callable[..., None], parameters: Sequence[inspect.Parameter], hints: dict[str, Any]) -> None:
+    """Give a command these parameters. Some versions of typer read the types in its signature, others its annotations.
+
+    Both get the evaluated types: those in `parameters` are still text."""
+    typed = [parameter.replace(annotation=hints[parameter.name]) for parameter in parameters]
+    command.__signature__ = inspect.Signature(typed)  # type: ignore[attr-defined]
+    command.__annotations__ = {parameter.name: parameter.annotation for parameter in typed}
 
 
 @contextmanager
