@@ -1,17 +1,25 @@
 """Committed offsets and lag of the groups that this node coordinates. `share_lag` adds those of share groups.
 
 The end of each partition is read after its committed offset. The lag is therefore never too low, and never negative.
+
+A group reads all partitions of the topics that it has an offset of, or that its members subscribe to. In a partition
+without a committed offset, every record counts. Otherwise a consumer that is stuck on its first record would have no
+lag.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field, replace
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
+from millstream.broker.metadata import RESOURCE_GROUP, MetadataImage
 from millstream.broker.services.end_offsets import TopicPartition
+
+# Of all groups together. One commit of each group for a topic with many partitions would make them millions.
+UNCOMMITTED_MAX = 200_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,10 +30,21 @@ class GroupOffsets:
     is_shared: bool = False
     # Only for share groups, which finish records in any order: how many are left. `committed` is the first of them.
     unfinished: Mapping[TopicPartition, int] = field(default_factory=dict)
+    # The topics that its members read.
+    subscribed: Set[str] = frozenset()
+    # The partitions without a committed offset, each with the offset from which its lag counts. None if it is unknown.
+    uncommitted: Mapping[TopicPartition, int | None] = field(default_factory=dict)
+
+    def positions(self) -> Iterator[tuple[TopicPartition, int]]:
+        """The offset from which the lag of each partition counts, where it is known."""
+        yield from self.committed.items()
+        for key, offset in self.uncommitted.items():
+            if offset is not None:
+                yield key, offset
 
     def lags(self, ends: Mapping[TopicPartition, int]) -> Iterator[tuple[TopicPartition, int]]:
-        """The number of records behind each committed offset, where the end is known."""
-        for key, offset in self.committed.items():
+        """The number of records behind each position, where the end is known."""
+        for key, offset in self.positions():
             end = ends.get(key)
             if end is not None:
                 # The log may have been truncated in the meantime.
@@ -39,6 +58,53 @@ def committed_offsets(groups: GroupCoordinator) -> Steps[list[GroupOffsets]]:
         committed = {
             (topic, index): each.offset for topic, partitions in offsets.items() for index, each in partitions.items()
         }
-        found.append(GroupOffsets(group.group_id, len(group.members), committed, group.group_type == SHARE_PROTOCOL))
+        is_shared, subscribed = group.group_type == SHARE_PROTOCOL, group.known_subscriptions()
+        found.append(GroupOffsets(group.group_id, len(group.members), committed, is_shared, subscribed=subscribed))
         yield
     return found
+
+
+def with_uncommitted(groups: Sequence[GroupOffsets], image: MetadataImage) -> Steps[list[GroupOffsets]]:
+    """Adds the partitions without a committed offset. Share groups have them already. One partition in each step."""
+    found, count = [], 0
+    for group in groups:
+        if group.is_shared:
+            found.append(group)
+            continue
+        names = set(group.subscribed)
+        for name, _ in group.committed:
+            names.add(name)
+            yield
+        uncommitted: dict[TopicPartition, int | None] = {}
+        for name in sorted(names):
+            topic = image.topic(name)
+            for index in range(0 if topic is None else len(topic.partitions)):
+                if count >= UNCOMMITTED_MAX:
+                    break
+                if (name, index) not in group.committed:
+                    uncommitted[name, index] = None
+                    count += 1
+                yield
+        found.append(replace(group, uncommitted=uncommitted) if uncommitted else group)
+    return found
+
+
+def with_starts(
+    groups: Sequence[GroupOffsets], starts: Mapping[TopicPartition, int], image: MetadataImage
+) -> Steps[list[GroupOffsets]]:
+    """Lets the lag of partitions without a committed offset count from `starts`, the offsets of their first records."""
+    found = []
+    for group in groups:
+        if not group.uncommitted or (group.is_shared and not _begins_at_first_record(group.group_id, image)):
+            found.append(group)
+            continue
+        uncommitted = {}
+        for key in group.uncommitted:
+            uncommitted[key] = starts.get(key)
+            yield
+        found.append(replace(group, uncommitted=uncommitted))
+    return found
+
+
+def _begins_at_first_record(share_group: str, image: MetadataImage) -> bool:
+    return image.resource_configs(RESOURCE_GROUP, share_group).get("share.auto.offset.reset", "").strip() == "earliest"

@@ -9,20 +9,20 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from millstream.broker.admin.group_lag import GroupOffsets
+from millstream.broker.admin.group_lag import GroupOffsets, with_starts, with_uncommitted
 from millstream.broker.admin.text_format import family, labels, single
 from millstream.broker.admin.unread_times import Position, UnreadTimes
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import Connect, TopicPartition, end_offsets
+from millstream.broker.services.end_offsets import Connect, TopicPartition, end_offsets, start_offsets
 
 if TYPE_CHECKING:
     from millstream.broker.share_partitions import SharePartitionManager
 
-# Committed offsets that have metrics of their own. A million would make the page 240 MB large.
+# Partitions of groups that have metrics of their own. A million would make the page 240 MB large.
 PARTITIONS_MAX = 100_000
 
 
@@ -40,7 +40,7 @@ class GroupLag:
 def measure_lag(
     groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int], since: Mapping[Position, int]
 ) -> Steps[list[GroupLag]]:
-    """`since`: the time in milliseconds of the first record behind a committed offset. One partition in each step."""
+    """`since`: the time in milliseconds of the first record at each position. One partition in each step."""
     now_ms = time.time() * 1000
     measured = []
     for group in groups:
@@ -49,7 +49,9 @@ def measure_lag(
         for key, records in group.lags(ends):
             lag.records[key] = records
             lag.records_of_topic[key[0]] += records
-            written_ms = since.get((key, group.committed[key])) if records else now_ms
+            offset = group.committed[key] if key in group.committed else group.uncommitted[key]
+            assert offset is not None
+            written_ms = since.get((key, offset)) if records else now_ms
             if written_ms is not None:
                 # Producers set the time, so it may be in the future.
                 lag.seconds[key] = max(0, round((now_ms - written_ms) / 1000, 3))
@@ -123,10 +125,10 @@ def share_group_families(
 
 def _of_partitions(groups: Sequence[GroupLag]) -> Iterator[str]:
     """These are the only metrics whose number grows with groups and partitions at the same time."""
-    count = sum(len(group.offsets.committed) for group in groups)
+    count = sum(len(group.offsets.committed) + len(group.offsets.uncommitted) for group in groups)
     yield from single(
         "millstream_group_partitions_left_out",
-        f"Committed offsets without metrics of their own, because this node has more than {PARTITIONS_MAX:,}.",
+        f"Partitions of groups without metrics of their own, because this node has more than {PARTITIONS_MAX:,}.",
         max(0, count - PARTITIONS_MAX),
     )
     yield from family(
@@ -176,11 +178,18 @@ class LagReader:
         self._slices = slices
         self._unread_times = UnreadTimes(services, connect, slices)
 
-    async def ends(self, groups: Sequence[GroupOffsets]) -> dict[TopicPartition, int]:
-        """The ends of the partitions that the groups read. Read them after the committed offsets, so that no lag is
-        negative."""
-        wanted = (key for group in groups for key in group.committed)
-        return await end_offsets(wanted, self._services, self._connect, self._slices)
+    async def complete(self, groups: Sequence[GroupOffsets]) -> tuple[list[GroupOffsets], dict[TopicPartition, int]]:
+        """The same groups with their partitions that have no committed offset, and the ends of all their partitions.
+
+        Call it after the committed offsets were read, so that no lag is negative."""
+        services, image = self._services, self._services.metadata.image
+        groups = await self._slices.run(with_uncommitted(groups, image))
+        wanted = (key for group in groups for key in chain(group.committed, group.uncommitted))
+        ends = await end_offsets(wanted, services, self._connect, self._slices)
+        # A leader that has not answered is not asked again.
+        wanted = (key for group in groups for key in group.uncommitted if key in ends)
+        starts = await start_offsets(wanted, services, self._connect, self._slices)
+        return await self._slices.run(with_starts(groups, starts, image)), ends
 
     async def measure(self, groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int]) -> list[GroupLag]:
         since = await self._unread_times.since(groups, ends)

@@ -76,7 +76,7 @@ class MetricsPage:
         replicas = await run(survey_replicas(tuple(services.partitions), services.clock.now_ms(), timeout_max_ms))
         topics = await run(_count_topics(image)) if services.quorum.is_leader else _Topics()
         groups = await add_share_offsets(await run(committed_offsets(services.groups)), services)
-        lags = await self._lags.measure(groups, await self._lags.ends(groups))
+        lags = await self._lags.measure(*await self._lags.complete(groups))
         findings = await services.health.findings()
         if services.quorum.is_leader:
             findings += await findings_of_cluster(services, None, self._slices)

@@ -10,7 +10,7 @@ from millstream.broker.admin.group_lag import GroupOffsets
 from millstream.broker.handlers import describe_share_group_offsets
 from millstream.broker.request import RequestContext, internal_session
 from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import TIMEOUT_MS
+from millstream.broker.services.end_offsets import TIMEOUT_MS, TopicPartition
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.share_groups import (
     DescribeShareGroupOffsetsRequest,
@@ -28,14 +28,20 @@ def with_offsets(
 ) -> GroupOffsets:
     """The group with the offsets of a response, except those of topics that `may_see` refuses."""
     starts, unfinished = {}, {}
+    unread: dict[TopicPartition, int | None] = {}
     for topic in topics:
         is_visible = may_see(topic.topic_name)
         for each in topic.partitions:
-            if is_visible and not each.error_code and each.start_offset >= 0:
-                starts[topic.topic_name, each.partition_index] = each.start_offset
-                if each.lag >= 0:
-                    unfinished[topic.topic_name, each.partition_index] = each.lag
-    return replace(group, committed=starts, unfinished=unfinished)
+            if not is_visible or each.error_code:
+                continue
+            key = topic.topic_name, each.partition_index
+            if each.start_offset < 0:
+                unread[key] = None
+                continue
+            starts[key] = each.start_offset
+            if each.lag >= 0:
+                unfinished[key] = each.lag
+    return replace(group, committed=starts, unfinished=unfinished, uncommitted=unread)
 
 
 async def add_share_offsets(groups: Sequence[GroupOffsets], services: Services) -> list[GroupOffsets]:

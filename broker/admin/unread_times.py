@@ -26,7 +26,7 @@ FETCH_VERSION = 12
 BATCHES_MAX = 200
 BYTES_MAX = 32 * 1024 * 1024
 
-# A committed offset in a partition.
+# An offset in a partition, from which the lag of a group counts.
 Position = tuple[TopicPartition, int]
 
 
@@ -39,7 +39,7 @@ class UnreadTimes:
         self._received: dict[Position, int] = {}
 
     async def since(self, groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int]) -> dict[Position, int]:
-        """The time in milliseconds of the first record at each committed offset that is not the end."""
+        """The time in milliseconds of the first record at each position of a group that is not the end."""
         times, elsewhere = await self._slices.run(self._here(groups, ends))
         batches_left, bytes_left = BATCHES_MAX, BYTES_MAX
         for leader, positions in elsewhere.items():
@@ -70,7 +70,7 @@ class UnreadTimes:
         times: dict[Position, int] = {}
         elsewhere: dict[int, set[Position]] = {}
         for group in groups:
-            for key, offset in group.committed.items():
+            for key, offset in group.positions():
                 yield
                 position = key, offset
                 if position in times or offset >= ends.get(key, 0):

@@ -36,6 +36,7 @@ from millstream.broker.client.groups import (
     group_lag,
     is_share_group,
     list_groups,
+    uncommitted_records,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
 from millstream.protocol import KafkaError
@@ -51,6 +52,8 @@ app.command("pause")(pause)
 app.command("resume")(resume)
 
 Row: TypeAlias = dict[str, object]
+# The number of records in each partition without a committed offset.
+Uncommitted: TypeAlias = Mapping[TopicPartition, int]
 COLUMNS = {
     "topic": "TOPIC",
     "partition": "PARTITION",
@@ -108,8 +111,9 @@ def describe(
 ) -> None:
     """Show the members of groups, and the committed offset and lag in each partition.
 
-    The lag is the difference between the end offset of the partition and the committed offset. A share group has a
-    start offset instead: the first record that it has not finished. Its lag is the number of unfinished records.
+    The lag is the difference between the end offset of the partition and the committed offset. The lag of the group
+    also counts all records of partitions without a committed offset. A share group has a start offset instead: the
+    first record that it has not finished. Its lag is the number of unfinished records.
     A streams group shows the topics that its application reads.
 
     \b
@@ -120,30 +124,33 @@ def describe(
     """
     described = [_described(client, group) for group in chosen_groups(client, groups, all_groups=all_groups)]
     if as_json:
-        show_json([_as_object(description, rows, queue) for description, rows, queue in described])
+        show_json([_as_object(*each) for each in described])
         return
-    for description, rows, queue in described:
-        _show_state(description, rows, queue)
+    for description, rows, queue, uncommitted in described:
+        _show_state(description, rows, queue, uncommitted)
         if members:
             _show_members(description)
         elif not state:
             _show_offsets(description, rows, queue)
+            _show_uncommitted(uncommitted)
 
 
-def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None]:
-    """The group, and a row for each partition. Only a share group is a queue."""
+def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
+    """The group, and a row for each partition that Kafka's tool lists. Only a share group is a queue."""
     description = describe_group(client, group)
     if description.protocol_type == SHARE_PROTOCOL:
         queue = describe_queue(client, group)
-        return description, _share_rows(description, queue.partitions), queue
-    return description, [_lag_row(lag) for lag in group_lag(client, group, description.members)], None
+        return description, _share_rows(description, queue.partitions), queue, {}
+    lags = group_lag(client, group, description.members)
+    return description, [_lag_row(lag) for lag in lags], None, uncommitted_records(client, lags)
 
 
-def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None) -> None:
+def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
     state = "paused" if queue is not None and queue.is_paused else description.state
     show(
         f"{description.group}  {state}  {counted(len(description.members), 'member')}  "
-        f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  lag {_total_lag(rows)}"
+        f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  "
+        f"lag {_total_lag(rows, uncommitted)}"
     )
 
 
@@ -173,8 +180,13 @@ def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue |
             show(sentence)
 
 
-def _total_lag(rows: list[Row]) -> int:
-    return sum(lag for row in rows if isinstance(lag := row["lag"], int))
+def _show_uncommitted(uncommitted: Uncommitted) -> None:
+    for (topic, index), records in uncommitted.items():
+        show(f"{topic}-{index} has no committed offset, so the lag includes its {counted(records, 'record')}.")
+
+
+def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int:
+    return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(uncommitted.values())
 
 
 def _share_rows(description: GroupDescription, offsets: Mapping[TopicPartition, ShareOffset]) -> list[Row]:
@@ -216,7 +228,9 @@ def _lag_row(lag: PartitionLag) -> Row:
     }
 
 
-def _as_object(description: GroupDescription, rows: list[Row], queue: Queue | None) -> dict[str, object]:
+def _as_object(
+    description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted
+) -> dict[str, object]:
     paused = {} if queue is None else {"paused": queue.is_paused}
     return paused | {
         "group": description.group,
@@ -235,7 +249,10 @@ def _as_object(description: GroupDescription, rows: list[Row], queue: Queue | No
             for member in description.members
         ],
         "offsets": rows,
-        "lag": _total_lag(rows),
+        "uncommitted": [
+            {"topic": topic, "partition": index, "records": records} for (topic, index), records in uncommitted.items()
+        ],
+        "lag": _total_lag(rows, uncommitted),
     }
 
 

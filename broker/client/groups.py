@@ -17,7 +17,7 @@ from millstream.broker.client.group_members import (
     classic_members_of,
     members_of,
 )
-from millstream.broker.client.offsets import committed_offsets, end_offsets
+from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,
@@ -134,6 +134,23 @@ def group_lag(client: Client, group: str, members: list[Member]) -> list[Partiti
     partitions = _existing(client, committed.keys() | holders.keys())
     ends = end_offsets(client, [one for one, has_leader in partitions.items() if has_leader])
     return [PartitionLag(*one, committed.get(one), ends.get(one), holders.get(one)) for one in sorted(partitions)]
+
+
+def uncommitted_records(client: Client, lags: Collection[PartitionLag]) -> dict[TopicPartition, int]:
+    """The number of records in each partition without a committed offset, in all topics of `lags`.
+
+    Partitions without records or without a leader are left out."""
+    topics = {each.topic for each in lags}
+    committed = {(each.topic, each.partition) for each in lags if each.committed is not None}
+    uncommitted = [
+        key
+        for topic in client.topics(None)
+        if topic.name in topics
+        for partition in topic.partitions
+        if partition.leader_id >= 0 and (key := (topic.name or "", partition.partition_index)) not in committed
+    ]
+    first, ends = first_offsets(client, uncommitted), end_offsets(client, uncommitted)
+    return {one: ends[one] - first[one] for one in sorted(uncommitted) if ends[one] > first[one]}
 
 
 def _existing(client: Client, partitions: Collection[TopicPartition]) -> dict[TopicPartition, bool]:

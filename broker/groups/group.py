@@ -5,7 +5,7 @@ Each group protocol has its own package, and a class there that implements `Grou
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sized
+from collections.abc import Callable, Mapping, Set, Sized
 from enum import StrEnum
 from typing import Protocol, TypeAlias
 
@@ -60,6 +60,10 @@ class Group(Protocol):
 
     def check_offset_deletion(self) -> None:
         """Raises KafkaError if offsets must not be deleted on request, because any of them may be in use."""
+        ...
+
+    def known_subscriptions(self) -> Set[str]:
+        """The topics that the members are known to read. They need not exist."""
         ...
 
     def is_subscribed_to(self, topic: str) -> bool: ...

@@ -1,4 +1,4 @@
-"""Finds the ends of partitions, also of those that other brokers lead."""
+"""Finds the ends and starts of partitions, also of those that other brokers lead."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from millstream.protocol.messages.list_offsets import (
 logger = logging.getLogger(__name__)
 
 LATEST = -1
+EARLIEST = -2
 CONSUMER = -1
 LIST_OFFSETS_VERSION = 7
 # A larger response would take too long to decode.
@@ -35,11 +36,24 @@ async def end_offsets(
     wanted: Iterable[TopicPartition], services: Services, connect: Connect, slices: Slices
 ) -> dict[TopicPartition, int]:
     """The ends of partitions, as consumers see them. Partitions whose leader does not respond are missing."""
-    ends, of_leader = await slices.run(_ends_here(wanted, services.partitions, services.metadata.image))
+    return await _offsets(wanted, LATEST, services, connect, slices)
+
+
+async def start_offsets(
+    wanted: Iterable[TopicPartition], services: Services, connect: Connect, slices: Slices
+) -> dict[TopicPartition, int]:
+    """The offsets of their first records. Partitions whose leader does not respond are missing."""
+    return await _offsets(wanted, EARLIEST, services, connect, slices)
+
+
+async def _offsets(
+    wanted: Iterable[TopicPartition], timestamp: int, services: Services, connect: Connect, slices: Slices
+) -> dict[TopicPartition, int]:
+    ends, of_leader = await slices.run(_ends_here(wanted, timestamp, services.partitions, services.metadata.image))
     for leader, led in of_leader.items():
         peer = connect(leader, "end-offsets")
         try:
-            ends |= await list_offsets(peer, led, LATEST)
+            ends |= await list_offsets(peer, led, timestamp)
         except PeerUnreachable as error:
             logger.info("the ends of partitions that broker %d leads are unknown: %s", leader, error)
         finally:
@@ -48,9 +62,9 @@ async def end_offsets(
 
 
 def _ends_here(
-    wanted: Iterable[TopicPartition], partitions: PartitionTable, image: MetadataImage
+    wanted: Iterable[TopicPartition], timestamp: int, partitions: PartitionTable, image: MetadataImage
 ) -> Steps[tuple[dict[TopicPartition, int], dict[int, list[TopicPartition]]]]:
-    """The ends of partitions that this node leads, and the other partitions by leader."""
+    """The LATEST or EARLIEST offsets of partitions that this node leads, and the other partitions by leader."""
     ends: dict[TopicPartition, int] = {}
     of_leader: dict[int, list[TopicPartition]] = {}
     seen: set[TopicPartition] = set()
@@ -62,7 +76,7 @@ def _ends_here(
         partition = partitions.of_topic(key[0]).get(key[1])
         assigned = image.partition(*key)
         if partition is not None and partition.is_leader:
-            ends[key] = partition.high_watermark
+            ends[key] = partition.high_watermark if timestamp == LATEST else partition.log_start_offset
         elif assigned is not None and assigned.leader not in (NO_LEADER, partitions.node_id):
             of_leader.setdefault(assigned.leader, []).append(key)
     return ends, of_leader

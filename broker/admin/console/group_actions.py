@@ -163,7 +163,7 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, st
     name = form.get("topic", "")
     visitor.require(DELETE_GROUP, group.group)
     visitor.require(READ_TOPIC, name)
-    offsets = [each.partition for each in group.partitions if each.topic == name]
+    offsets = [each.partition for each in group.partitions if each.topic == name and each.committed_offset is not None]
     if not offsets:
         reason = f"group {group.group} has no offsets of a topic {name}, so nothing has changed"
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)

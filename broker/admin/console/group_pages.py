@@ -145,7 +145,16 @@ def _lag_table(partitions: Sequence[LagView]) -> Html:
     if len(partitions) > ROWS_MAX:
         shown = nlargest(ROWS_MAX, partitions, key=lambda each: each.lag or 0)
     columns = ("Topic", "#Partition", "#Lag", "#Lag in time", "#Committed", "#End", "Read by")
-    return join(table(columns, map(_lag_row, shown)), _rest(len(partitions), "partitions with the highest lag"))
+    explanation = (
+        "Without a committed offset, all messages of a partition count as lag. "
+        "A consumer with auto.offset.reset=latest skips those that were there when it began."
+    )
+    has_uncommitted = any(each.committed_offset is None and each.lag for each in shown)
+    return join(
+        table(columns, map(_lag_row, shown)),
+        _rest(len(partitions), "partitions with the highest lag"),
+        element("p", explanation, class_="quiet") if has_uncommitted else None,
+    )
 
 
 def _rest(count: int, what: str) -> Html | None:
@@ -246,13 +255,15 @@ def _messages(count: int) -> str:
 
 
 def _lag_row(each: LagView) -> Sequence[object]:
-    next_message = address("topics", each.topic, partition=each.partition, offset=each.committed_offset) + "#messages"
+    offset = each.committed_offset
+    next_message = address("topics", each.topic, partition=each.partition, offset=offset or 0) + "#messages"
+    committed = "none" if offset is None else number(offset)
     return (
         _topic_link(each.topic),
         each.partition,
         element("strong", number(each.lag)) if each.lag else number(each.lag),
         duration(each.lag_seconds),
-        element("a", number(each.committed_offset), href=next_message, title="Show the next messages of the group"),
+        element("a", committed, href=next_message, title="Show the next messages of the group"),
         number(each.end_offset),
         UNKNOWN if each.member is None else each.member.client_id,
     )

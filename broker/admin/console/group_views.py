@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
+from itertools import chain
 
 from millstream.broker.admin.console.group_members import GroupMembers, MemberView, describe_groups
 from millstream.broker.admin.console.lag_history import LagHistory
@@ -41,13 +42,14 @@ OFFSET_FETCH_VERSION = 9
 class LagView:
     """`end_offset`, `lag` and `lag_seconds` are None if the leader did not answer, or if the partition was deleted.
     `lag_seconds` is the age of the first message that the group has not committed. `member` reads the partition now.
+    `committed_offset` is None if the group has none. Then all messages of the partition count as its lag.
 
     In a share group, `committed_offset` is the first unfinished message, and `member` is None if several members read
     the partition."""
 
     topic: str
     partition: int
-    committed_offset: int
+    committed_offset: int | None
     end_offset: int | None
     lag: int | None
     lag_seconds: float | None
@@ -97,7 +99,7 @@ class HighestLags:
 
 @dataclass(frozen=True, slots=True)
 class TopicGroups:
-    """The groups that have committed offsets for a topic, with their lag there. `notes` say what is missing."""
+    """The groups that read a topic, with their lag there. `notes` say what is missing."""
 
     groups: list[GroupSummary]
     notes: list[str]
@@ -122,14 +124,12 @@ class GroupReader:
     async def read(self, visitor: Visitor, text: str) -> GroupList:
         """The groups whose names contain `text`, in any case."""
         notes: list[str] = []
-        found = await self._find(visitor, text, None, notes)
-        ends = await self._lags.ends([each.offsets for each in found])
+        found, ends = await self._complete(await self._find(visitor, text, None, notes))
         return GroupList(await self._views(visitor, found, ends), notes)
 
     async def highest_lags(self, visitor: Visitor, notes: list[str]) -> HighestLags:
         """Adds to `notes` what is missing."""
-        found = await self._find(visitor, "", None, notes)
-        ends = await self._lags.ends([each.offsets for each in found])
+        found, ends = await self._complete(await self._find(visitor, "", None, notes))
         behind = await self._slices.run(_furthest_behind(found, ends))
         views = await self._views(visitor, behind, ends)
         return HighestLags([GroupSummary(each.group, len(each.members), each.lag, each.lag_seconds) for each in views])
@@ -138,7 +138,7 @@ class GroupReader:
         notes: list[str] = []
         found = await self._find(visitor, "", None, notes)
         offsets = await self._slices.run(_offsets_of_topic(found, topic))
-        lags = await self._lags.measure(offsets, await self._lags.ends(offsets))
+        lags = await self._lags.measure(*await self._lags.complete(offsets))
         groups = [
             GroupSummary(
                 group=lag.offsets.group_id,
@@ -157,7 +157,7 @@ class GroupReader:
         found = await self._find(visitor, "", name, notes)
         if not found:
             raise HttpError(HTTPStatus.NOT_FOUND, ". ".join([f"there is no group {name}", *notes]))
-        [group] = await self._views(visitor, found[:1], await self._lags.ends([found[0].offsets]))
+        [group] = await self._views(visitor, *await self._complete(found[:1]))
         return group, GroupList([group], notes)
 
     async def _find(self, visitor: Visitor, text: str, name: str | None, notes: list[str]) -> list[_Found]:
@@ -195,8 +195,16 @@ class GroupReader:
             for group in offsets.groups:
                 about = described[group.group_id]
                 committed = await self._slices.run(_committed(visitor, group))
-                found.append(_Found(node_id, about, GroupOffsets(group.group_id, len(about.members), committed)))
+                # After an error, nobody knows which partitions have no offset.
+                topics = frozenset() if group.error_code else await self._slices.run(_assigned_topics(visitor, about))
+                of_group = GroupOffsets(group.group_id, len(about.members), committed, subscribed=topics)
+                found.append(_Found(node_id, about, of_group))
         return found
+
+    async def _complete(self, found: Sequence[_Found]) -> tuple[list[_Found], dict[TopicPartition, int]]:
+        """See `LagReader.complete`."""
+        groups, ends = await self._lags.complete([each.offsets for each in found])
+        return [replace(each, offsets=offsets) for each, offsets in zip(found, groups, strict=True)], ends
 
     async def _views(
         self, visitor: Visitor, found: Sequence[_Found], ends: Mapping[TopicPartition, int]
@@ -228,8 +236,21 @@ def _committed(visitor: Visitor, group: OffsetFetchResponseGroup) -> Steps[dict[
     return committed
 
 
+def _assigned_topics(visitor: Visitor, group: GroupMembers) -> Steps[frozenset[str]]:
+    topics = set()
+    for _, assigned in group.members:
+        topics |= {topic for topic, _ in assigned}
+        yield
+    visible = []
+    for topic in topics:
+        if visitor.may(DESCRIBE_TOPIC, topic):
+            visible.append(topic)
+        yield
+    return frozenset(visible)
+
+
 def _offsets_of_topic(found: Sequence[_Found], topic: str) -> Steps[list[GroupOffsets]]:
-    """The groups with offsets of the topic, without their offsets of others."""
+    """The groups that read the topic, without their other topics."""
     groups = []
     for each in found:
         committed = {}
@@ -237,8 +258,10 @@ def _offsets_of_topic(found: Sequence[_Found], topic: str) -> Steps[list[GroupOf
             if key[0] == topic:
                 committed[key] = offset
             yield
-        if committed:
-            groups.append(replace(each.offsets, committed=committed))
+        uncommitted = {key: offset for key, offset in each.offsets.uncommitted.items() if key[0] == topic}
+        subscribed = each.offsets.subscribed & {topic}
+        if committed or uncommitted or subscribed:
+            groups.append(replace(each.offsets, committed=committed, uncommitted=uncommitted, subscribed=subscribed))
     return groups
 
 
@@ -265,7 +288,11 @@ def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> S
         readers_of.update(assigned)
         yield
     partitions = []
-    for key, offset in found.offsets.committed.items():
+    for key in chain(found.offsets.committed, found.offsets.uncommitted):
+        yield
+        offset = found.offsets.committed.get(key)
+        if offset is None and lag.records.get(key) == 0 and key not in readers:
+            continue
         partitions.append(
             LagView(
                 topic=key[0],
@@ -277,7 +304,6 @@ def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> S
                 member=readers[key] if readers_of[key] == 1 else None,
             )
         )
-        yield
     # This is fast, because they are nearly in this order already.
     partitions.sort(key=lambda each: (each.topic, each.partition))
     return GroupView(

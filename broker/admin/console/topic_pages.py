@@ -210,9 +210,7 @@ def topic_groups_page(name: str, view: TopicGroups) -> Html:
         element("p", element("a", name, href=address("topics", name)), class_="path"),
         element("h1", "Groups"),
         *[element("p", note, class_="problem") for note in view.notes],
-        group_lags(view.groups)
-        if view.groups
-        else element("p", "No group has committed offsets of this topic.", class_="empty"),
+        group_lags(view.groups) if view.groups else element("p", "No group reads this topic.", class_="empty"),
         section="topics",
     )
 

@@ -118,6 +118,9 @@ class ClassicGroup:
         votes = Counter(member.vote(candidates) for member in self.members.values())
         return votes.most_common(1)[0][0]
 
+    def known_subscriptions(self) -> frozenset[str]:
+        return self.subscribed_topics if self.members and self.subscribed_topics else frozenset()
+
     def is_subscribed_to(self, topic: str) -> bool:
         """Consumers with unknown subscriptions count as subscribed to all topics, so that no used offset is deleted."""
         if self.subscribed_topics is None:

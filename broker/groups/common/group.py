@@ -102,6 +102,9 @@ class AssignedGroup(ABC, Generic[M, A]):
     def subscribed_topics(self) -> Set[str]:
         """The topics that any member reads. They need not exist."""
 
+    def known_subscriptions(self) -> Set[str]:
+        return self.subscribed_topics()
+
     def is_subscribed_to(self, topic: str) -> bool:
         return topic in self.subscribed_topics()
 

@@ -392,7 +392,8 @@ def test_lag_is_shown_by_partition_with_its_reader(cluster: millstream.Cluster, 
 
     group = console.view("/groups/analysis")
     consumer.close()
-    [partition] = group["partitions"]
+    empty, partition = group["partitions"]
+    assert (empty["committed_offset"], empty["lag"]) == (None, 0)
     assert (partition["partition"], partition["end_offset"], partition["lag"], group["lag"]) == (1, 10, 6, 6)
     assert partition["lag_seconds"] == group["lag_seconds"] > 3600
     assert partition["member"]["client_id"] == "reader"
