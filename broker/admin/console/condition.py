@@ -6,6 +6,8 @@
 | regex | its key, value or headers have a part that matches this regular expression |
 | field | its value has this field with this value: `customer.id=42`, `items[0].name=pen` |
 
+Text and regular expressions match the bytes as they are, and also without the escapes of JSON.
+
 Fields can also be compared with `!=`, `<`, `<=`, `>`, `>=`, and `~` for a regular expression. A field alone only has to
 exist. `items[].name` is that of any element. With `&&` between them, all comparisons must be true:
 `total>50 && status!=paid`. Fields are found in JSON, and in values that a schema of the registry decodes. A path
@@ -17,6 +19,7 @@ from __future__ import annotations
 import operator
 import re
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any
@@ -24,6 +27,7 @@ from typing import Any
 import msgspec
 
 from millstream.broker.admin.console.expressions import Expression
+from millstream.broker.admin.console.json_escapes import readings
 from millstream.broker.client.exact_json import read_exactly
 from millstream.broker.schemas.value_decoding import Schemas
 from millstream.broker.schemas.value_framing import framed
@@ -69,9 +73,12 @@ class Condition:
 
 
 def _with_part(parts: Callable[[Record], Iterable[bytes | None]], is_wanted: Callable[[bytes], bool]) -> Selector:
-    return lambda records: [
-        record for record in records if any(part is not None and is_wanted(part) for part in parts(record))
-    ]
+    def is_in(part: bytes | None) -> bool:
+        if part is None:
+            return False
+        return any(map(is_wanted, readings(part))) if b"\\" in part else is_wanted(part)
+
+    return lambda records: [record for record in records if any(map(is_in, parts(record)))]
 
 
 def _headers(record: Record) -> Iterator[bytes | None]:
@@ -105,9 +112,9 @@ def _with_fields(records: Iterable[Record], wanted: list[_Comparison], schemas: 
             if named is not None and decoder is not None:
                 reading = decoder.read(named.payload)
                 documents = [_document(text) for text in (reading.unnamed, reading.text) if text is not None]
-            # Most values without the field need not be decoded.
-            elif value is not None and all(name in value for name in names):
-                documents = [msgspec.json.decode(value)]
+            # Most values without the field need not be decoded. Its name can have escapes.
+            elif value is not None and (b"\\" in value or all(name in value for name in names)):
+                documents = [_document(value.decode())]
             else:
                 continue
         except (ValueError, msgspec.DecodeError, RecursionError):
@@ -121,7 +128,7 @@ def _document(text: str) -> object:
     try:
         return msgspec.json.decode(text)
     except msgspec.DecodeError:
-        return read_exactly(text)  # slower, but it accepts NaN
+        return read_exactly(text)  # slower, but it accepts NaN and half of a surrogate pair
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,13 +175,21 @@ def _at(document: object, steps: list[str | int | None]) -> list[object]:
 
 def _is_equal(value: object, wanted: str) -> bool:
     if isinstance(value, str):
-        return value == wanted.strip('"')
+        return value in (wanted.strip('"'), _unquoted(wanted))
     try:
         other = msgspec.json.decode(wanted)
     except msgspec.DecodeError:
         return False
     # In Python, True equals 1.
     return isinstance(value, bool) is isinstance(other, bool) and value == other
+
+
+def _unquoted(wanted: str) -> str:
+    """A text in quotation marks can have the escapes of JSON, as a copy from a message has."""
+    if "\\" in wanted:
+        with suppress(msgspec.DecodeError):
+            return msgspec.json.decode(wanted, type=str)
+    return wanted.strip('"')
 
 
 def _has_part(expression: Expression) -> Callable[[object, str], bool]:
@@ -195,7 +210,7 @@ def _ordered(compare: Callable[[Any, Any], bool]) -> Callable[[object, str], boo
         if isinstance(value, str):
             if _INTEGER.fullmatch(value) and _INTEGER.fullmatch(wanted):
                 return compare(int(value), int(wanted))
-            return compare(value, wanted.strip('"'))
+            return compare(value, _unquoted(wanted))
         try:
             return not isinstance(value, bool) and isinstance(value, int | float) and compare(value, float(wanted))
         except ValueError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 import time
 
@@ -82,6 +83,53 @@ def test_search_leaves_out_what_does_not_match(text: str, place: Place) -> None:
 @pytest.mark.parametrize("value", [None, b"", b"customer.id=42", b'{"customer"', b"[" * 100_000 + b"customer"])
 def test_values_that_are_not_json_have_no_fields(value: bytes | None) -> None:
     assert not finds("customer", Place.FIELD, value=value)
+
+
+@pytest.mark.parametrize("place", [Place.ANYWHERE, Place.VALUE, Place.REGEX])
+@pytest.mark.parametrize(
+    ("text", "value"),
+    [
+        ("Zoë", json.dumps({"name": "Zoë"})),
+        ('"name": "Zoë"', json.dumps({"name": "Zoë"})),
+        ("Zoë", r'{"name": "Zo\u00EB"}'),
+        ("ok 😀", json.dumps("ok 😀")),
+        ("😀", r'"\uD83D\uDE00"'),
+        ("ë" + "😀" * 100, json.dumps("ë" + "😀" * 100)),
+        ("https://shop/7", r'{"link": "https:\/\/shop\/7"}'),
+        ("<b>&", r'{"html": "\u003cb\u003e\u0026"}'),
+        ('say "hi"', json.dumps(['say "hi"'])),
+        ("a\tb\r\n\b\f", json.dumps("a\tb\r\n\b\f")),
+        ("Zoë", json.dumps({"body": json.dumps({"name": "Zoë"})})),
+        ("Zoë", "INFO sent " + json.dumps("\ud83d Zoë") + " \\"),
+    ],
+)
+def test_text_is_found_behind_the_escapes_of_json(text: str, value: str, place: Place) -> None:
+    assert finds(text, place, value=value.encode())
+
+
+def test_escapes_are_also_read_in_keys_and_headers() -> None:
+    escaped = json.dumps("Zoë").encode()
+    records = [Record(0, 0, escaped, None, []), Record(1, 0, None, None, [("who", escaped)])]
+
+    assert Condition("Zoë", Place.KEY).selector({})(records) == records[:1]
+    assert Condition("Zoë", Place.HEADERS).selector({})(records) == records[1:]
+
+
+def test_escaped_backslash_begins_no_escape() -> None:
+    value = json.dumps(r"C:\new\u00eb").encode()
+
+    assert finds(r"C:\new", Place.VALUE, value=value)
+    assert finds(r"C:\\new", Place.VALUE, value=value)
+    assert not finds("ë", Place.VALUE, value=value)
+
+
+@pytest.mark.parametrize(
+    "text", ["größe=7", "name=Zoë", r'name="Zo\u00eb"', "name~ë$", r'note=" say \"hi\""', 'note!=" say"']
+)
+def test_fields_are_found_in_what_python_writes(text: str) -> None:
+    value = json.dumps({"größe": 7, "name": "Zoë", "note": ' say "hi"', "ratio": float("nan"), "cut": "\ud83d"})
+
+    assert finds(text, Place.FIELD, value=value.encode())
 
 
 def test_fields_are_found_in_values_that_a_schema_decodes() -> None:

@@ -1,0 +1,34 @@
+"""Text as people read it, without the escapes of JSON. Python's `json.dumps` writes `Zoë` as `Zo\\u00eb`."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator
+from functools import lru_cache
+
+# JSON in a string of JSON has its escapes twice.
+LEVELS_MAX = 3
+# Several escapes are decoded together, but not so many that other threads wait. A surrogate pair stays together.
+_ESCAPES = re.compile(
+    rb'(?:\\(?:["\\/bfnrt]|u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|u[0-9a-fA-F]{4})){1,64}'
+)
+
+
+def readings(data: bytes) -> Iterator[bytes]:
+    """The data itself, and then its text without escapes. It need not be valid JSON: a log line may contain some."""
+    yield data
+    for _ in range(LEVELS_MAX):
+        if b"\\" not in data:
+            return
+        may_contain_json = b'\\"' in data
+        data = _ESCAPES.sub(lambda found: _decoded(found[0]), data)
+        yield data
+        if not may_contain_json:
+            return
+
+
+@lru_cache(maxsize=1024)
+def _decoded(escapes: bytes) -> bytes:
+    text: str = json.loads(b'"' + escapes + b'"')
+    return text.encode("utf-8", "surrogatepass")
