@@ -137,15 +137,16 @@ async def delete_user(visitor: Visitor, form: Form) -> None:
 
 async def change_quota(visitor: Visitor, form: Form) -> None:
     """Set or remove a quota. The fields `user`, `client-id` and `ip` name the entity, `*` the default of a type."""
-    key, text = required(form, "quota"), form.get("value", "").strip()
+    key, text = required(form, "quota").strip(), form.get("value", "").strip()
     try:
         value = float(text or 0)
     except ValueError:
         raise HttpError(HTTPStatus.BAD_REQUEST, "value must be a number, or empty to remove the quota") from None
+    names = {**form, "ip": form.get("ip", "").strip()}
     entity = [
-        EntityData(entity_type=kind, entity_name=None if form[kind].strip() == "*" else form[kind].strip())
+        EntityData(entity_type=kind, entity_name=None if names[kind].strip() == "*" else names[kind])
         for kind in ENTITY_TYPES
-        if form.get(kind, "").strip()
+        if names.get(kind, "").strip()
     ]
     change = AlterClientQuotasRequestEntryData(entity=entity, ops=[OpData(key=key, value=value, remove=not text)])
     check((await visitor.call(AlterClientQuotasRequest(entries=[change]))).entries[0])

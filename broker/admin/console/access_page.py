@@ -53,7 +53,11 @@ def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
                 "Users",
                 ("User", "Logs in with", ""),
                 users,
-                lambda user: (user.name, ", ".join(user.mechanisms), _user_deletion(user) if can_change else None),
+                lambda user: (
+                    _spaced(user.name),
+                    ", ".join(user.mechanisms),
+                    _user_deletion(user) if can_change else None,
+                ),
                 "No user has this text in the name." if view.users else "There are no users with a password.",
                 _user_creation() if can_change else None,
                 is_hidden="users" in view.hidden,
@@ -99,6 +103,11 @@ def _section(
     if len(items) > ROWS_MAX:
         rest = element("p", f"The first {ROWS_MAX} of {len(items):,}. Filter to see others.", class_="quiet")
     return element("section", element("h2", title), content, rest, *forms)
+
+
+def _spaced(name: str) -> str:
+    """Nobody sees a space at the end of a name without quotation marks."""
+    return name if name == name.strip() else f'"{name}"'
 
 
 def _user_creation() -> Html:
@@ -192,7 +201,9 @@ def _acl_creation() -> Html:
 
 
 def _entity(quota: QuotaView) -> str:
-    return ", ".join([f"{kind} {'(default)' if name is None else name}" for kind, name in quota.entity.items()])
+    return ", ".join(
+        [f"{kind} {'(default)' if name is None else _spaced(name)}" for kind, name in quota.entity.items()]
+    )
 
 
 def _quota_change() -> Html:

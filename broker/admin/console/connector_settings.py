@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Mapping
 from http import HTTPStatus
 
 from millstream.broker.network.http import HttpError
+
+_WITHOUT_SPACES = ("connector.class", "name")
 
 
 def read_settings(text: str) -> dict[str, str]:
@@ -14,11 +17,15 @@ def read_settings(text: str) -> dict[str, str]:
     if text.lstrip().startswith("{"):
         return _from_json(text)
     settings = {}
-    for line in map(str.strip, text.splitlines()):
+    for line in map(str.lstrip, re.split(r"\r\n?|\n", text)):
+        if not line or line.startswith("#"):
+            continue
         name, found, value = line.partition("=")
         if found and name.strip():
-            settings[name.strip()] = value.strip()
-        elif line and not line.startswith("#"):
+            # Spaces are part of passwords and separators. Only `name = value` has one that belongs to its sign.
+            value = value.removeprefix(" ") if name.endswith(" ") else value
+            settings[name.strip()] = value.strip() if name.strip() in _WITHOUT_SPACES else value
+        else:
             raise _refusal(f"a line of the settings has no name or no '=': {line[:80]}. Write it like topics=orders")
     return settings
 

@@ -81,7 +81,7 @@ def _read(text: bytes, parse: LineParser, partitions: int) -> list[tuple[int, In
     """The messages with the numbers of their lines. Raises HttpError if one is wrong."""
     records = []
     for number, line in enumerate(text.split(b"\n"), start=1):
-        if not line.strip():
+        if not line:
             continue
         try:
             record = parse(line)
@@ -92,7 +92,7 @@ def _read(text: bytes, parse: LineParser, partitions: int) -> list[tuple[int, In
         except InvalidRecord as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent. Line {number}: {error}") from None
         records.append((number, record))
-    if not records:
+    if not records or text.isspace():
         raise HttpError(HTTPStatus.BAD_REQUEST, "type a message in each line")
     return records
 

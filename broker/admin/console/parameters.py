@@ -86,17 +86,22 @@ def unused_field(parameters: Parameters, select: str, chosen: str, choices: Mapp
 
 
 def pairs_of(parameters: Parameters, name: str, separator: str) -> list[tuple[str, str]]:
-    """The pairs of a field that has one in each line."""
+    """The pairs of a field that has one in each line, with all their spaces."""
     pairs = []
     for line in re.split(r"\r?\n", parameters.get(name, "")):
         key, found, value = line.partition(separator)
         if found:
-            pairs.append((key.strip(), value.strip()))
+            pairs.append((key, value))
         elif line.strip():
             example = "name: value" if separator == ":" else "retention.ms=1000"
             problem = f"a line of {name} has no {separator!r}: {line.strip()[:80]}. Write it like {example}"
             raise HttpError(HTTPStatus.BAD_REQUEST, problem)
     return pairs
+
+
+def headers_of(parameters: Parameters) -> list[tuple[str, str]]:
+    """The lines of the field `headers`. One space may follow the colon. All others belong to the header."""
+    return [(name, value.removeprefix(" ")) for name, value in pairs_of(parameters, "headers", ":")]
 
 
 def _positions(parameters: Parameters, name: str) -> dict[int, int]:

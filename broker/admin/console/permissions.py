@@ -135,7 +135,12 @@ def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]
 
 
 async def create_acl(visitor: Visitor, form: Form) -> None:
-    await _create(visitor, [_acl_of({name: text.strip() for name, text in form.items()})])
+    """Spaces are only removed where no name can have them."""
+    fields = {name: text.strip() for name, text in form.items()}
+    fields["principal"] = form.get("principal", "").lstrip()
+    if fields.get("resource") not in (word_of(Resource.TOPIC), word_of(Resource.CLUSTER)):
+        fields["name"] = form.get("name", "")
+    await _create(visitor, [_acl_of(fields)])
 
 
 async def delete_acl(visitor: Visitor, form: Form) -> None:
@@ -188,7 +193,8 @@ def _number(form: Form, name: str, kind: type[Number]) -> Number:
 
 
 def required(form: Form, name: str) -> str:
-    text = form.get(name, "").strip()
-    if not text:
+    """The field as it was typed: spaces are part of passwords, and of the names of users and groups."""
+    text = form.get(name, "")
+    if not text or (text.isspace() and name != "password"):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
     return text

@@ -48,8 +48,8 @@ async def search(
     visitor: Visitor, text: str, slices: Slices, connect: Connect, ask: AskRegistry | None, clusters: ConnectClusters
 ) -> Matches:
     """What the visitor may see, and has these letters in its name in this order."""
-    text = text.strip()[:TEXT_CHARACTERS_MAX]
-    if not text:
+    text = text[:TEXT_CHARACTERS_MAX]
+    if not text.strip():
         return Matches([], [])
     notes: list[str] = []
 
@@ -114,8 +114,11 @@ async def search(
 
 
 def _best(names: Iterable[str], text: str, is_visible: Callable[[str], bool] = lambda _: True) -> Steps[list[str]]:
-    """Names that begin with the text come first, then those with a word that does, then those that contain it."""
-    wanted = text.lower()
+    """Names that begin with the text come first, then those with a word that does, then those that contain it.
+
+    Phones add a space after a word. So names without the spaces around the text are found, too, after the others."""
+    typed = text.lower()
+    wanted = typed.strip()
     word = re.compile(rf"[^a-z0-9]{re.escape(wanted)}")
     found = []
     for name in names:
@@ -124,8 +127,8 @@ def _best(names: Iterable[str], text: str, is_visible: Callable[[str], bool] = l
         if not _has_letters(lower, wanted) or not is_visible(name):
             continue
         rank = 0 if lower.startswith(wanted) else 1 if word.search(lower) else 2 if wanted in lower else 3
-        found.append((rank, len(name), name))
-    return [name for _, _, name in nsmallest(MATCHES_PER_KIND, found)]
+        found.append((typed not in lower, rank, len(name), name))
+    return [name for *_, name in nsmallest(MATCHES_PER_KIND, found)]
 
 
 def _has_letters(name: str, wanted: str) -> bool:

@@ -28,7 +28,7 @@ from millstream.broker.admin.console.html import Html, address, element
 from millstream.broker.admin.console.layout import form, labelled, page, partition_field, select
 from millstream.broker.admin.console.line_sending import lines_form
 from millstream.broker.admin.console.messages import CHARACTERS_MAX, read_record
-from millstream.broker.admin.console.parameters import pairs_of, whole_number
+from millstream.broker.admin.console.parameters import headers_of, whole_number
 from millstream.broker.admin.console.topic_client import TopicClient
 from millstream.broker.admin.console.visitor import Visitor
 from millstream.broker.client.exact_json import read_exactly
@@ -119,8 +119,8 @@ async def new_message(
         if name in written_again:
             continue
         text = (data or b"").decode("utf-8", "surrogateescape")
-        line = f"{name}:{text}"
-        if data is None or not line.isprintable() or pairs_of({"headers": line}, "headers", ":") != [(name, text)]:
+        line = f"{name}: {text}"
+        if data is None or not line.isprintable() or headers_of({"headers": line}) != [(name, text)]:
             view.notes.append(f"The header {name} is left out, because its bytes cannot be typed.")
         else:
             view.headers.append((name, text))
@@ -252,12 +252,10 @@ async def send_message(
     """Returns the partition and offset of the new message."""
     visitor.require(WRITE_TOPIC, topic.name)
     # The page always sends `value_format`. Scripts without it may send a value together with `is_null`.
-    if form.get("is_null") and form.get("value", "").strip() and "value_format" in form:
+    if form.get("is_null") and form.get("value") and "value_format" in form:
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
-    headers: list[Header] = [
-        (name, text.encode("utf-8", "surrogateescape")) for name, text in pairs_of(form, "headers", ":")
-    ]
+    headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
     key: bytes | None
     value = None
     key, key_header = await _content(visitor, form, "key", ask)
@@ -335,7 +333,7 @@ async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | 
         with suppress(ValueError):
             return bytes.fromhex(text), header
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} is not hexadecimal. Type two digits for each byte: 00 ff")
-    if name == "key" and not text.strip():
+    if name == "key" and not text:
         return b"", None
     try:
         encoder = await _find_encoder(visitor, written_as, ask)

@@ -20,9 +20,11 @@ S = TypeVar("S", bound=SettingView)
 
 
 async def change_setting(visitor: Visitor, kind: ResourceType, resource: str, form: Mapping[str, str]) -> None:
-    """The fields are `name` and `value`. Without a value, the default applies again."""
-    value = form.get("value", "").strip()
-    operation = AlterOperation.SET if value else AlterOperation.DELETE
+    """The fields are `name` and `value`. Without a value, the default applies again.
+
+    The broker gets the value as it was typed, like from any other client."""
+    value = form.get("value", "")
+    operation = AlterOperation.SET if value.strip() else AlterOperation.DELETE
     change = AlterableConfig(name=form.get("name", "").strip(), config_operation=operation, value=value)
     changed = AlterConfigsResource(resource_type=kind, resource_name=resource, configs=[change])
     response = await visitor.call(IncrementalAlterConfigsRequest(resources=[changed]))

@@ -79,7 +79,7 @@ async def register(visitor: Visitor, form: Mapping[str, str], call_registry: Cal
     for name in ("subject", "schema"):
         if not form.get(name, "").strip():
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
-    subject, kind = form["subject"].strip(), form.get("type") or "AVRO"
+    subject, kind = form["subject"], form.get("type") or "AVRO"
     content = {"schema": form["schema"].replace("\r\n", "\n"), "schemaType": kind}
     try:
         await call_registry(f"/subjects/{quote(subject, safe='')}/versions", "", json.dumps(content).encode())

@@ -36,7 +36,11 @@ async def create_topic(visitor: Visitor, form: Form) -> str:
         name=name,
         num_partitions=whole_number(form, "partitions", INT32_MAX) or DEFAULT,
         replication_factor=whole_number(form, "replicas", INT16_MAX) or DEFAULT,
-        configs=[CreatableTopicConfig(name=key, value=value) for key, value in pairs_of(form, "settings", "=")],
+        # As in Kafka, the settings of topics have no spaces at their ends.
+        configs=[
+            CreatableTopicConfig(name=key.strip(), value=value.strip())
+            for key, value in pairs_of(form, "settings", "=")
+        ],
     )
     response = await visitor.call(CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_MS))
     check(response.topics[0])

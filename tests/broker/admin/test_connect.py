@@ -117,6 +117,17 @@ def test_settings_with_line_breaks_stay_the_same() -> None:
         assert read_settings(settings_text(settings)) == settings
 
 
+def test_spaces_in_the_settings_of_a_connector_stay() -> None:
+    typed = "connector.class= FileSink \r\n db.password= top secret \r\nseparator= \r\n \r\n# old=1\nprefix =  a\u2028b"
+
+    assert read_settings(typed) == {
+        "connector.class": "FileSink",
+        "db.password": " top secret ",
+        "separator": " ",
+        "prefix": " a\u2028b",
+    }
+
+
 def test_page_of_a_new_connector_names_the_required_settings(worker: ConnectWorker) -> None:
     view = asyncio.run(ConnectClusters(worker.url).choices(worker.address, "org.example.FileSink"))
     text = str(creation_page(view))

@@ -246,3 +246,31 @@ def test_visitor_without_permissions_can_change_nothing_and_sees_no_other_system
         assert frank.refusal(path, dict(form))[0] == 403, path
     assert frank.view("/search?q=private")["matches"] == []
     assert admin.view("/search?q=private")["matches"]
+
+
+@pytest.mark.parametrize("password", [" top secret ", "  "])
+def test_spaces_are_part_of_a_password(url: str, password: str) -> None:
+    ConsoleClient(url, ADMIN).change("/access/users", name="spacious", password=password)
+
+    assert ConsoleClient(url, ("spacious", password)).view("/topics")["topics"] == []
+    assert ConsoleClient(url, ("spacious", password.strip())).refusal("/topics")[0] == 401
+
+
+def test_names_that_differ_by_a_space_are_different_users_and_groups(url: str) -> None:
+    admin = ConsoleClient(url, ADMIN)
+    for name in ("twin", "twin "):
+        admin.change("/access/users", name=name, password="password")
+    acl = {"principal": "User:twin ", "host": " * ", "permission": "allow", "operation": "read", "pattern": "literal"}
+    admin.change("/access/acls", **acl, resource="group", name=" twins ")
+    admin.change("/access/acls", **acl, resource="topic", name=" twins ")
+    admin.change("/access/quotas", user="twin ", quota="producer_byte_rate", value=" 5 ", **{"client-id": " app"})
+    assert "<td>&quot;twin &quot;</td>" in admin.page("/access")
+    assert [each["name"] for each in admin.view("/search?q=twin+")["matches"]] == ["twin ", "twin"]
+
+    admin.change("/access/users/delete", name="twin ", confirm="twin")
+
+    access = admin.view("/access")
+    assert [each["name"] for each in access["users"] if "twin" in each["name"]] == ["twin"]
+    named = {(each["resource"], each["name"]) for each in access["acls"] if each["principal"] == "User:twin "}
+    assert named == {("group", " twins "), ("topic", "twins")}
+    assert {"user": "twin ", "client-id": " app"} in [each["entity"] for each in access["quotas"]]

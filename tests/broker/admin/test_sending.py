@@ -229,3 +229,22 @@ def test_download_with_a_schema_is_imported_as_json_or_as_bytes(
     assert line["value"] == {"id": 700, "note": None}
     values = [each["value"]["text"] for each in console.view("/topics/typed?as=hex")["messages"]]
     assert values == [values[0]] * 3
+
+
+def test_spaces_stay_in_keys_values_and_headers(cluster: millstream.Cluster, console: ConsoleClient) -> None:
+    cluster.create_topic("spaces")
+
+    console.change("/topics/spaces/messages", key=" k ", value=" v\t", headers="a:  b \r\n c :\td\r\n \r\ne:  ")
+    console.change("/topics/spaces/lines", lines=" one \r\n  \r\n\r\n")
+
+    first, *lines = cluster.records("spaces")
+    assert (first.key, first.value) == (b" k ", b" v\t")
+    assert list(first.headers) == [("a", b" b "), (" c ", b"\td"), ("e", b" ")]
+    assert [record.value for record in lines] == [b" one ", b"  "]
+    assert console.view("/topics/spaces/send?partition=0&offset=0")["headers"] == [["a", " b "], ["e", " "]]
+    assert [each["offset"] for each in console.view("/topics/spaces?find=++")["messages"]] == [2]
+
+
+def test_new_version_goes_to_the_subject_with_the_same_spaces(console: ConsoleClient) -> None:
+    assert console.change("/schemas", subject="spaced ", schema='"string"') == "/schemas/spaced%20"
+    assert console.refusal("/schemas/spaced")[0] == 404
