@@ -189,8 +189,10 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
             ),
             element("button", "Show"),
             element("a", "Newest", href=address("topics", view.summary.name, **parameters(query)), class_="button"),
-            class_="bar",
+            class_="bar search",
         ),
+        # On a phone, it shows the fields after it. They are not inside, because wider screens always show them.
+        element("details", element("summary", _options_text(query, time)), class_="more options"),
         element(
             "div",
             labelled("Partition", partition_field(view.summary.partitions, "All", chosen)),
@@ -209,6 +211,19 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
             class_="bar",
         ),
     )
+
+
+def _options_text(query: MessageQuery, time: str) -> str:
+    """Names the options that leave out messages or change them, so that none of them is hidden."""
+    chosen = {
+        f"partition {query.partition}": query.partition is not None,
+        f"from offset {query.offset}": query.offset is not None,
+        f"from {time}": bool(time),
+        f"as {FORMAT_NAMES[query.format]}": query.format is not Format.AUTO,
+        "committed only": query.is_committed_only,
+    }
+    names = ", ".join([name for name, is_chosen in chosen.items() if is_chosen])
+    return f"Options: {names}" if names else "Options"
 
 
 def _steps(topic: str, messages: Messages, query: MessageQuery) -> Iterable[Html]:

@@ -65,6 +65,12 @@ const write = async (topic, fields) => {
   await press(page, "Send");
   await page.waitForURL("**count=1*");
 };
+// A phone has folded them.
+const chooseOptions = async (fields) => {
+  const title = page.locator(".options summary");
+  if (await title.isVisible()) await use(title);
+  await fill(page.locator("#messages"), fields);
+};
 const confirm = async (title, name) => send(title, { "Type the name to confirm": name }, "Delete");
 
 const topic = `made.${suffix}`;
@@ -133,6 +139,11 @@ const tasks = {
     await page.locator("th[aria-sort=descending]").waitFor();
     assert.match(page.url(), /filter=order/);
   },
+  async "see the first message without scrolling"() {
+    await open("orders");
+    const { y, height: rowHeight } = await page.locator("#list > details").first().boundingBox();
+    assert.ok(y + rowHeight <= height, `the first message is ${y} pixels down`);
+  },
   async "read the newest messages, older ones, and go back"() {
     await open("orders");
     const newest = await page.locator(".messages .place").first().textContent();
@@ -145,14 +156,14 @@ const tasks = {
   },
   async "read one partition from an offset"() {
     await open("orders");
-    await fill(page.locator("#messages"), { Partition: "1", "From offset": "3", Messages: "10" });
+    await chooseOptions({ Partition: "1", "From offset": "3", Messages: "10" });
     await press(page, "Show");
     await page.getByText("1:3", { exact: true }).waitFor();
     assert.equal(await page.locator("#list > details").count(), 10);
   },
   async "read from a time"() {
     await open("orders");
-    await fill(page.locator("#messages"), { "From time (UTC)": "2026-01-01T00:00:01" });
+    await chooseOptions({ "From time (UTC)": "2026-01-01T00:00:01" });
     await press(page, "Show");
     await see("Oldest first");
     assert.equal(await page.getByLabel("From time (UTC)").first().inputValue(), "2026-01-01T00:00:01");
