@@ -13,7 +13,7 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 from support.toolchains.connect_worker import connect_worker
 
-from millstream.broker.admin.console.connect_clusters import ConnectClusters, ConnectorView
+from millstream.broker.admin.console.connect_clusters import NAME_CHARACTERS_MAX, ConnectClusters, ConnectorView
 from millstream.broker.admin.console.connector_settings import settings_text
 from millstream.broker.network.http import HttpError
 
@@ -92,5 +92,10 @@ def test_connectors_are_shown_and_controlled(worker: str, tmp_path: Path) -> Non
         await change("bad", {"action": "delete", "confirm": "bad"})
         with pytest.raises(HttpError, match="Connector bad not found"):
             await clusters.find(cluster, "bad")
+        for typed in (" padded ", "a;b?c#d+e&f=[ë]<😀>'\"^|", "😀" * NAME_CHARACTERS_MAX):
+            settings = json.dumps({**sink, "file": str(tmp_path / "out"), "name": typed})
+            name = await repeated(partial(clusters.create, cluster, {"settings": settings}))
+            assert (await repeated(partial(clusters.find, cluster, name))).settings["name"] == typed.strip()
+            await change(name, {"action": "delete", "confirm": name})
 
     asyncio.run(use())

@@ -26,6 +26,11 @@ CHANGE_TIMEOUT_S = 15.0
 _SECRET_NAME = re.compile(
     r"password|passwd|pwd|passphrase|secret|token|credential|jaas|user\.info|(access|api)[._-]?key|private|\.key$", re.I
 )
+# Connect creates connectors with these characters. But since Kafka 4.0, it refuses addresses with most of them. With
+# braces, it reports an error after the creation.
+_UNUSABLE_IN_NAME = re.compile(r"[/\\%{}\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+# A character takes up to 12 bytes in an address, and Connect allows 8 KB for the head of a request.
+NAME_CHARACTERS_MAX = 500
 # Some descriptions of settings are HTML.
 _TAG = re.compile(r"</?[a-z]+>")
 # The actions that Kafka Connect has for a connector, and the requests for them.
@@ -156,7 +161,7 @@ class ConnectClusters:
                     raise
                 status = {}  # it was created a moment ago
         except WorkerError as error:
-            raise _refused(worker, error) from None
+            raise _refused(worker, error, name) from None
         return {"info": info, "status": status}
 
     async def choices(self, cluster: str, chosen: str) -> NewConnector:
@@ -174,10 +179,9 @@ class ConnectClusters:
     async def create(self, cluster: str, form: Mapping[str, str]) -> str:
         """The fields are `name` and `settings`. Returns the name."""
         settings = _with_secrets(read_settings(form.get("settings", "")), {})
-        name = form.get("name", "").strip() or settings.get("name", "")
-        if not name:
-            raise HttpError(HTTPStatus.BAD_REQUEST, "type a name for the connector")
-        _path(name)
+        # Connect removes spaces around a name, too.
+        name = form.get("name", "").strip() or settings.get("name", "").strip()
+        _check_new_name(name)
         await self._send(cluster, "POST", "/connectors", {"name": name, "config": {**settings, "name": name}})
         return name
 
@@ -224,8 +228,22 @@ class ConnectClusters:
         return worker
 
 
-def _refused(worker: Worker, error: WorkerError) -> HttpError:
-    return HttpError(HTTPStatus.BAD_GATEWAY, f"Kafka Connect at {worker.name} {error}")
+def _refused(worker: Worker, error: WorkerError, connector: str = "") -> HttpError:
+    reason = f"Kafka Connect at {worker.name} {error}"
+    if error.status == HTTPStatus.BAD_REQUEST and _UNUSABLE_IN_NAME.search(connector):
+        reason += ". It cannot show or change a connector with / \\ or % in its name, although it lists it"
+    return HttpError(HTTPStatus.BAD_GATEWAY, reason)
+
+
+def _check_new_name(name: str) -> None:
+    if not name:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "type a name for the connector")
+    if len(name) > NAME_CHARACTERS_MAX:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"choose a name with up to {NAME_CHARACTERS_MAX} characters")
+    if name in (".", "..") or _UNUSABLE_IN_NAME.search(name):
+        reason = "Kafka Connect cannot show, change or delete a connector with this name"
+        advice = "Choose one without / \\ % { } and control characters, and other than . or .."
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{reason}. {advice}")
 
 
 def _path(name: str, collection: str = "connectors") -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import socket
 from collections.abc import Coroutine, Iterator
 from contextlib import closing
@@ -168,6 +169,22 @@ def test_refusals_say_what_to_do_and_never_name_the_login(worker: ConnectWorker)
     reason = refusal(wrong.find(worker.address, "a"))
     assert "Set connect.url=http://USER:PASSWORD@HOST:8083" in reason
     assert "wrong" not in reason
+
+
+@pytest.mark.parametrize("name", ["eu/orders", "100%", "a\\b", "{env}-sink", "a\tb", "\ud83d", ".", "..", "x" * 501])
+def test_name_that_connect_cannot_show_is_refused_before_anything_is_created(worker: ConnectWorker, name: str) -> None:
+    clusters = ConnectClusters(worker.url)
+
+    for form in ({"name": name, "settings": "file=x"}, {"settings": json.dumps({"name": name, "file": "x"})}):
+        assert "choose" in refusal(clusters.create(worker.address, form)).lower()
+
+    assert not worker.connectors
+
+
+def test_page_of_a_connector_says_if_connect_refuses_its_name(worker: ConnectWorker) -> None:
+    worker.refusals = [(400, "")]
+
+    assert "in its name, although it lists it" in refusal(ConnectClusters(worker.url).find(worker.address, "a/b"))
 
 
 def test_names_are_found_without_the_states(worker: ConnectWorker) -> None:
