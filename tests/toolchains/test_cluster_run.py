@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from support.toolchains.clients import node_packages
-from support.toolchains.installs import ROOT
+from support.toolchains.installs import ROOT, installed, need, run
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 
@@ -21,3 +21,13 @@ def test_example_in_node_passes() -> None:
     )
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
     assert "pass 1" in outcome.stdout
+
+
+def test_example_in_go_passes() -> None:
+    need("go")
+    project = ROOT / "examples" / "testing" / "go"
+    installed("go-example", [project / "go.sum"], fetch=lambda _: run("go", "mod", "download", directory=project))
+    command = [sys.executable, "-m", "millstream", "cluster", "run", "--", "go", "test", "-count=1", "-v", "./..."]
+    outcome = subprocess.run(command, cwd=project, capture_output=True, text=True)
+    assert outcome.returncode == 0, outcome.stdout + outcome.stderr
+    assert "--- PASS: TestAnOrderArrives" in outcome.stdout
