@@ -2,9 +2,7 @@ module example.org/orders
 
 go 1.26.0
 
-require (
-	github.com/twmb/franz-go v1.22.2
-)
+require github.com/twmb/franz-go v1.22.2
 
 require (
 	github.com/klauspost/compress v1.20.3 // indirect

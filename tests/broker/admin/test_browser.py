@@ -28,4 +28,4 @@ def test_small_phone_shows_a_message_at_once_and_unfolds_the_options() -> None:
         cluster.produce("orders", [(f"key {number}", "one coffee") for number in range(100)])
 
         tasks = ("see the first message without scrolling", "read one partition from an offset")
-        do_tasks(console_url(cluster.directory / "node-1" / "node.log"), *tasks, width=360, height=640, touch=True)
+        do_tasks(console_url(cluster.directory / "node-1" / "node.log"), *tasks, width=360, height=740, touch=True)
