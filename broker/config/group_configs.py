@@ -31,6 +31,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 DEAD_LETTER_QUEUE = "errors.deadletterqueue.topic.name"
 PAUSE = "share.delivery.pause"
+# Combinations of settings whose parsed form is kept.
+KNOWN_CONFIGS_MAX = 1000
 
 
 def overriding(name: str) -> Any:
@@ -255,15 +257,17 @@ class GroupConfigs:
         self._broker = broker
         self._overrides = overrides
         self._last_broker = broker()
-        self._without_overrides = group_config(self._last_broker, {})
+        # By the overrides. Each request of a member needs its settings several times.
+        self._known: dict[tuple[tuple[str, str], ...], GroupConfig] = {}
 
     def __call__(self, group_id: str) -> GroupConfig:
-        broker = self._broker()
-        if overrides := self._overrides(group_id):
-            return group_config(broker, overrides)
-        if broker is not self._last_broker:
-            self._last_broker, self._without_overrides = broker, group_config(broker, {})
-        return self._without_overrides
+        broker, overrides = self._broker(), self._overrides(group_id)
+        if broker is not self._last_broker or len(self._known) > KNOWN_CONFIGS_MAX:
+            self._last_broker, self._known = broker, {}
+        key = tuple(overrides.items())
+        if (config := self._known.get(key)) is None:
+            config = self._known[key] = group_config(broker, overrides)
+        return config
 
 
 def group_config(broker: BrokerConfig, overrides: Mapping[str, str]) -> GroupConfig:

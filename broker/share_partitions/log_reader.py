@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
@@ -18,7 +19,14 @@ from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches
 from millstream.broker.share_partitions.record_locks import Acquired
 from millstream.broker.share_partitions.record_ranges import Span
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.records import ControlType, iterate_batches, iterate_checked_batches, read_control_type
+from millstream.protocol.records import (
+    CONTROL_BIT,
+    LOG_OVERHEAD,
+    ControlType,
+    iterate_batches,
+    iterate_checked_batches,
+    read_control_type,
+)
 
 # Read at once. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
@@ -204,11 +212,14 @@ class Scan:
     hidden: list[Span] = field(default_factory=list)
     expired: list[Span] = field(default_factory=list)
 
+    def index_of(self, offset: int) -> int:
+        """The batch with `offset`, or the next one."""
+        return bisect_left(self.batches, offset, key=lambda batch: batch.last)
+
     def bytes_of(self, acquired: Iterable[Acquired]) -> bytes | memoryview:
         """The batches from the first acquired record to the last one."""
         ranges = list(acquired)
-        first = next(index for index, batch in enumerate(self.batches) if batch.last >= ranges[0].first_offset)
-        last = next(index for index, batch in enumerate(self.batches) if batch.last >= ranges[-1].last_offset)
+        first, last = self.index_of(ranges[0].first_offset), self.index_of(ranges[-1].last_offset)
         return memoryview(self.records)[self.ends[first - 1] if first else 0 : self.ends[last]]
 
 
@@ -232,22 +243,23 @@ def scan(
     aborting: set[int] = set()
     next_offset = offset
     for position, header in iterate_batches(records):
-        batch = Span(header.base_offset, header.next_offset - 1)
+        # Hot: a batch may have only one record, so this avoids the properties of the header.
+        batch = Span(header.base_offset, header.base_offset + header.last_offset_delta)
         if batch.first > next_offset:
             found.hidden.append(Span(next_offset, batch.first - 1))
         while upcoming and upcoming[0].first_offset <= batch.last:
             aborting.add(upcoming.popleft().producer_id)
-        if header.is_control:
+        if header.attributes & CONTROL_BIT:
             found.hidden.append(batch)
             if header.record_count and read_control_type(records, position, header) is ControlType.ABORT:
                 aborting.discard(header.producer_id)
-        elif not header.record_count or (header.is_transactional and header.producer_id in aborting):
+        elif not header.record_count or (header.producer_id in aborting and header.is_transactional):
             found.hidden.append(batch)
         elif NO_TIMESTAMP < header.max_timestamp < oldest_ms:
             found.expired.append(batch)
         found.batches.append(batch)
-        found.ends.append(position + header.size_bytes)
-        next_offset = header.next_offset
+        found.ends.append(position + LOG_OVERHEAD + header.batch_length)
+        next_offset = batch.last + 1
         if next_offset - offset >= records_max:
             break
     return found

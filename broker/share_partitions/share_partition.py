@@ -315,7 +315,7 @@ class SharePartition:
         # Records that may crash their consumer come alone.
         is_suspect = acquired[-1].delivery_count > suspect_count(config)
         # If the last batch has more records, the next request gets them: a response must not have a batch twice.
-        batch_end = next(batch.last for batch in found.batches if batch.last >= acquired[-1].last_offset)
+        batch_end = found.batches[found.index_of(acquired[-1].last_offset)].last
         return not is_suspect and self._locks.next_offset > batch_end
 
     def _follow_delay_setting(self, config: GroupConfig) -> DeliveryDelays | None:
