@@ -64,7 +64,7 @@ def apply(
         show_json({"dry_run": dry_run, **asdict(outcome)})
     else:
         for line in [*outcome.notes, *outcome.conflicts]:
-            say(f"{line}.")
+            say(line if line.endswith("?") else f"{line}.")
         say(_summary(outcome, is_done=not dry_run))
     if outcome.conflicts or (dry_run and outcome.changes):
         raise typer.Exit(DIFFERS)

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
+from millstream.broker.security import canonical_host
 from millstream.protocol.messages.quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,
@@ -22,6 +23,11 @@ MATCH_EXACT, MATCH_DEFAULT = 0, 1
 
 # Whom a quota is for: one or two of `ENTITY_TYPES`, each with a name, or with None for the default.
 Entity = frozenset[tuple[str, str | None]]
+
+
+def comparable(entity: Entity) -> Entity:
+    """The same entity for all ways to write an IP address."""
+    return frozenset((kind, canonical_host(name) if name and kind == "ip" else name) for kind, name in entity)
 
 
 def describe_quotas(client: Client, entity: Entity = frozenset()) -> dict[Entity, dict[str, float]]:

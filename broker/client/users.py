@@ -46,14 +46,20 @@ def describe_users(client: Client, users: Sequence[str] | None = None) -> dict[s
 
 
 def alter_user(client: Client, user: str, *, set: Sequence[Credential] = (), delete: Sequence[str] = ()) -> None:
-    """`delete` are mechanisms. Kafka refuses a request that names a user twice, so each change has its own."""
-    requests = [AlterUserScramCredentialsRequest(deletions=[], upsertions=[_upsertion(user, each)]) for each in set]
-    for mechanism in delete:
-        deletion = ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[mechanism])
-        requests.append(AlterUserScramCredentialsRequest(deletions=[deletion], upsertions=[]))
-    for request in requests:
-        for result in client.send_to_any(request, AlterUserScramCredentialsResponse).results:
-            check(result.error_code, result.error_message, about=f"user {user}")
+    """`delete` are mechanisms. Kafka takes only one change of a user in a request, so it gets them one by one."""
+    mechanisms = [*(each.mechanism for each in set), *delete]
+    request = AlterUserScramCredentialsRequest(
+        deletions=[ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[each]) for each in delete],
+        upsertions=[_upsertion(user, each) for each in set],
+    )
+    result = client.send_to_any(request, AlterUserScramCredentialsResponse).results[0]
+    if result.error_code == ErrorCode.DUPLICATE_RESOURCE and 1 < len(mechanisms) == len({*mechanisms}):
+        for credential in set:
+            alter_user(client, user, set=[credential])
+        for mechanism in delete:
+            alter_user(client, user, delete=[mechanism])
+    else:
+        check(result.error_code, result.error_message, about=f"user {user}")
 
 
 def _upsertion(user: str, credential: Credential) -> ScramCredentialUpsertion:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from functools import partial
-from ipaddress import ip_address
 
 from millstream.broker.client.acls import EVERYTHING, create_acls, describe_acls, row_of
 from millstream.broker.client.client import Client
-from millstream.broker.client.quotas import Entity, alter_quotas, describe_quotas
+from millstream.broker.client.quotas import Entity, alter_quotas, comparable, describe_quotas
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users, is_password
 from millstream.broker.security import Acl, PatternType, word_of
 from millstream.broker.setup.description import Place, Quota, User
@@ -18,9 +17,9 @@ ACLS_PER_REQUEST = 1000
 
 
 def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> None:
-    present = {_comparable(entity): values for entity, values in describe_quotas(client).items()} if quotas else {}
+    present = {comparable(entity): values for entity, values in describe_quotas(client).items()} if quotas else {}
     for entity, quota in quotas.items():
-        values = present.get(_comparable(entity), {})
+        values = present.get(comparable(entity), {})
         different = {key: value for key, value in quota.values.items() if values.get(key) != value}
         if not different:
             continue
@@ -35,40 +34,31 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
         plan.add(change, partial(alter_quotas, client, entity, different))
 
 
-def _comparable(entity: Entity) -> Entity:
-    """An IPv6 address can be written in several ways."""
-    try:
-        return frozenset((kind, str(ip_address(name)) if name and kind == "ip" else name) for kind, name in entity)
-    except ValueError:
-        return entity
-
-
 def plan_users(plan: Plan, client: Client, users: Mapping[str, User]) -> None:
     """A password cannot be read, so a login tests it. If no login is possible, an existing password stays."""
     present = describe_users(client) if users else {}
     untested = []
     for name, user in users.items():
         iterations = present.get(name, {})
-        results = [is_password(client, each, name, user.password) for each in user.mechanisms if each in iterations]
-        if results and all(result is None for result in results):
+        logins = {
+            each: is_password(client, each, name, user.password) for each in user.mechanisms if each in iterations
+        }
+        if set(logins.values()) == {None}:
             untested.append(name)
-        is_wrong = False in results
-        mechanisms = [each for each in user.mechanisms if is_wrong or each not in iterations]
+        mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
+        # The one that has shown the difference comes last, so that the next run sees it if this one stops.
+        mechanisms.sort(key=lambda each: logins.get(each) is False)
         if mechanisms:
             credentials = [
                 Credential(each, iterations.get(each, ITERATIONS_DEFAULT), user.password) for each in mechanisms
             ]
             change = Change("alter" if iterations else "create", "user", name, f"password for {', '.join(mechanisms)}")
-            plan.add(change, partial(_set_password, client, name, credentials))
+            plan.add(change, partial(alter_user, client, name, set=credentials))
     if untested:
         plan.notes.append(
             f"The password of {', '.join(untested)} was not compared, because this listener has no login with SCRAM. "
             "To change it, use `millstream users set`"
         )
-
-
-def _set_password(client: Client, user: str, credentials: Sequence[Credential]) -> None:
-    alter_user(client, user, set=credentials)
 
 
 def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:

@@ -16,7 +16,7 @@ from millstream.broker.client.registry import RegistryClient
 from millstream.broker.setup.access import plan_acls, plan_quotas, plan_users
 from millstream.broker.setup.description import Setup
 from millstream.broker.setup.first_records import FirstRecords
-from millstream.broker.setup.plan import Change, Outcome, Plan
+from millstream.broker.setup.plan import Change, Outcome, Plan, Step
 from millstream.broker.setup.subjects import Subjects
 from millstream.broker.setup.topics import plan_groups, plan_topics, wait_for_topics
 
@@ -46,24 +46,34 @@ def apply_setup(
         plan = compare()
         outcome = Outcome(notes=plan.notes)
         tried: set[Change] = set()
-        deadline = 0.0
-        while plan.steps:
-            new = [step for step in plan.steps if step.change not in tried]
-            for step in new:
-                tried.add(step.change)
+
+        def make(steps: list[Step]) -> None:
+            for step in steps:
+                tried.add(_purpose(step.change))
                 if step.make() is not False:
                     outcome.changes.append(step.change)
                     on_change(step.change)
-            if new:
+
+        deadline = 0.0
+        while plan.steps:
+            if new := [step for step in plan.steps if _purpose(step.change) not in tried]:
+                for_topics = [step for step in new if step.change.kind == "topic"]
+                make(for_topics)
+                wait_for_topics(client, [setup.topics[name] for name in {step.change.name for step in for_topics}])
+                make([step for step in new if step.change.kind != "topic"])
                 deadline = time.monotonic() + bootstrap.timeout_s
             elif time.monotonic() > deadline:
                 raise ClientError(f"the cluster accepted a change, but does not show it: {plan.steps[0].change}")
             else:
                 time.sleep(COMPARE_INTERVAL_S)
             plan = compare()
-        wait_for_topics(client, [setup.topics[name] for name in {each.name for each in tried if each.kind == "topic"}])
     outcome.conflicts = plan.conflicts
     return outcome
+
+
+def _purpose(change: Change) -> Change:
+    """Equal for a change and for what is left of it while a broker shows only some mechanisms of a user."""
+    return Change("alter", change.kind, change.name) if change.kind == "user" else change
 
 
 @contextmanager
@@ -77,7 +87,7 @@ def _comparing(setup: Setup, bootstrap: Bootstrap, url: str | None) -> Iterator[
             # Quotas, users and ACLs come last, because they can slow this client down or lock it out.
             plan = Plan()
             states = plan_topics(plan, client, setup.topics)
-            plan_groups(plan, client, setup.groups)
+            plan_groups(plan, client, setup.groups, setup.topics)
             subjects.plan(plan)
             for topic in setup.topics.values():
                 records.plan(plan, topic, states[topic.name])

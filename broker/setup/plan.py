@@ -41,7 +41,7 @@ class Change:
 class Outcome:
     """`conflicts` name what the file asks for and no change can reach, such as fewer partitions.
 
-    `notes` name what was left as it is without a comparison, such as a password."""
+    `notes` are for people, and mean no failure: for example that a password could not be compared."""
 
     changes: list[Change] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)

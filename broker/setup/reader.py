@@ -1,4 +1,4 @@
-"""Reads a set-up file, and finds the mistakes that need no broker."""
+"""Reads a set-up file, and finds the mistakes that need no broker. docs/guides/setup-file.md describes the keys."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from graphlib import CycleError, TopologicalSorter
 from itertools import product
 
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
-from millstream.broker.client.quotas import ENTITY_TYPES
+from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.schemas.record_lines import InputFormat
 from millstream.broker.security import (
@@ -48,6 +48,7 @@ ACLS_MAX = 100_000
 NAME_BYTES_MAX = 2**15 - 1
 DEFAULT_ENTITY = "<default>"
 
+_TOPIC_KEYS = ("partitions", "replicas", "settings", "records")
 _SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas")
 # What other tools call our keys, without capitals and punctuation.
 _OTHER_NAMES = {
@@ -119,10 +120,7 @@ def _path(node: Node) -> str:
 
 
 def _topic(node: Node) -> Topic:
-    for key, entry in node.entries().items():
-        if "." in key and not key.startswith("replication."):
-            raise entry.mistake(f"{key} is not a key of {node.name}; if it is a setting, put it below `settings:`")
-    given = node.fields(("partitions", "replicas", "settings", "records"), _OTHER_NAMES)
+    given = _with_settings(node, _TOPIC_KEYS)
     partitions, replicas = (
         read_count(given[key].place, key, given[key].text()) if key in given else None
         for key in ("partitions", "replicas")
@@ -140,7 +138,18 @@ def read_count(place: Place, key: str, text: str) -> Count:
 
 
 def _group(node: Node) -> Group:
-    return Group(node.place, node.name, _settings(node.fields(("settings",), _OTHER_NAMES).get("settings")))
+    return Group(node.place, node.name, _settings(_with_settings(node, ("settings",)).get("settings")))
+
+
+def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
+    """The fields of a topic or group. Two mistakes of indentation get their own advice."""
+    has_setting = isinstance(node.value, dict) and any("." in key for key in node.value)
+    if node.name in keys and (isinstance(node.value, str) or has_setting):
+        raise node.mistake(f"{node.name} belongs to the entry above it: indent it further")
+    for key, entry in node.entries().items():
+        if "." in key and not key.startswith("replication."):
+            raise entry.mistake(f"{key} is not a key of {node.name}; if it is a setting, put it below `settings:`")
+    return node.fields(keys, _OTHER_NAMES)
 
 
 def _settings(node: Node | None) -> dict[str, Setting]:
@@ -303,7 +312,7 @@ def _host(node: Node) -> str:
 
 
 def _quotas(section: Node) -> Iterator[Quota]:
-    places: dict[object, Place] = {}
+    places: dict[Entity, Place] = {}
     for node in section.items():
         given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
         names = {kind: _name(given[key]) for key, kind in _ENTITY_KEYS.items() if key in given}
@@ -311,9 +320,8 @@ def _quotas(section: Node) -> Iterator[Quota]:
         values = {key: _rate(entry) for key, entry in given.items() if key not in _ENTITY_KEYS}
         if not entity or not values:
             raise node.mistake("an entry of quotas needs a user, client or ip, and a quota such as producer_byte_rate")
-        if entity in places:
-            raise node.mistake(f"line {places[entity].line} already has the quotas for these clients")
-        places[entity] = node.place
+        if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
+            raise node.mistake(f"line {first.line} already has the quotas for these clients")
         yield Quota(node.place, entity, values)
 
 

@@ -13,6 +13,7 @@ from millstream.broker.client.resumable_producer import size_of
 from millstream.broker.schemas.line_files import read_lines
 from millstream.broker.schemas.record_lines import Encoders, InputRecord, line_parser
 from millstream.broker.setup.description import Place, RecordsFile, SetupError
+from millstream.broker.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Record, build_batch
 
@@ -113,6 +114,6 @@ def _parsed(file: RecordsFile, encoders: Encoders) -> Iterator[tuple[int, bytes,
                     yield number, line, record
                 number += 1
     except InvalidRecord as error:
-        raise SetupError(Place(file.path, number), str(error)) from None
+        raise SetupError(Place(file.path, number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
     except ClientError as error:
         raise SetupError(file.place, str(error)) from None

@@ -12,7 +12,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_many_configs
 from millstream.broker.client.errors import Unreachable, check
 from millstream.broker.client.topics import add_partitions, create_topic
-from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS
+from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
 from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
 from millstream.broker.setup.description import Group, Setting, SetupError, Topic, suggestion
 from millstream.broker.setup.plan import Change, Plan, refused_at
@@ -52,7 +52,7 @@ class TopicState:
 
 def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict[str, TopicState]:
     _check_collisions(topics)
-    existing = client.retry(lambda: _existing(client, list(topics))) if topics else {}
+    existing = _existing(client, list(topics)) if topics else {}
     wanted = [name for name in existing if topics[name].settings or topics[name].records]
     described = describe_many_configs(client, ResourceType.TOPIC, wanted)
     return {
@@ -73,7 +73,7 @@ def _check_collisions(topics: Mapping[str, Topic]) -> None:
 
 def _existing(client: Client, names: Sequence[str]) -> dict[str, MetadataResponseTopic]:
     existing = {}
-    for found in client.metadata(names).topics:
+    for found in client.retry(lambda: client.metadata(names)).topics:
         if found.error_code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
             check(found.error_code, None, about=f"topic {found.name}")
             existing[found.name or ""] = found
@@ -176,11 +176,16 @@ def wait_for_topics(client: Client, topics: Sequence[Topic]) -> None:
 # --- settings ------------------------------------------------------------------------------------------------------
 
 
-def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group]) -> None:
+def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics: Collection[str]) -> None:
+    """`topics` are those of the file."""
     names = [name for name, group in groups.items() if group.settings]
     described = describe_many_configs(client, ResourceType.GROUP, names)
     for name in names:
         _plan_settings(plan, client, groups[name], described.get(name, {}))
+        queue = groups[name].settings.get(DEAD_LETTER_QUEUE)
+        # Brokers accept any name here, because the topic may be created later.
+        if queue and queue.value and queue.value not in topics and not _existing(client, [queue.value]):
+            plan.notes.append(f"{queue.place}: there is no topic {queue.value} yet{suggestion(queue.value, topics)}")
 
 
 def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: Described) -> None:

@@ -28,6 +28,9 @@ _LINE_BREAK = re.compile(r"\r\n|\r|\n")
 _CONTROL_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ufffe\uffff]")
 # Web pages and word processors indent with these.
 _OTHER_SPACE = re.compile("[\xa0\u2000-\u200b\u202f\u3000\ufeff]")
+# Python's parser does not refuse surrogates and numbers above U+10FFFF in a text with quotation marks.
+_NO_CHARACTER = re.compile(r'"[^"]*?\\(?:(?:u|U0000)[dD][89a-fA-F]|U(?!000|0010)[0-9a-fA-F]{8})')
+_TOO_DEEP = f"the file is nested more than {DEPTH_MAX} levels deep"
 _QUOTE_IT = "put the value in quotation marks"
 
 
@@ -99,19 +102,18 @@ def _hint(word: str, known: Collection[str]) -> str:
 
 def read_tree(path: str) -> Node:
     """Raises SetupError."""
-    # Imported late: KAFKA_CREATE_TOPICS does not need it.
-    import yaml  # type: ignore[import-untyped]
+    import yaml  # Imported late: KAFKA_CREATE_TOPICS does not need it.
 
-    text = _read_text(path)
-    # libyaml is faster, and accepts tabs between words.
+    lines = _read_lines(path)
+    # libyaml is faster, but PyYAML can be installed without it.
     loader = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
     try:
-        return _Builder(path, yaml.parse(text, Loader=loader)).document()
+        return _Builder(path, yaml.parse("\n".join(lines), Loader=loader)).document()
     except yaml.MarkedYAMLError as error:
-        raise _syntax_error(path, _LINE_BREAK.split(text), error) from None
+        raise _syntax_error(path, lines, error) from None
 
 
-def _read_text(path: str) -> str:
+def _read_lines(path: str) -> list[str]:
     try:
         text = read_text_file(path).removesuffix("\x1a")  # the end of a file for old Windows tools
     except OSError as error:
@@ -122,12 +124,15 @@ def _read_text(path: str) -> str:
         raise SetupError(Place(path), f"the file {error}") from None
     if len(text) > CHARACTERS_MAX:
         raise SetupError(Place(path), f"the file has more than {CHARACTERS_MAX:,} characters")
-    for number, line in enumerate(_LINE_BREAK.split(text), 1):
+    lines = [line.rstrip(" \t") for line in _LINE_BREAK.split(text)]
+    for number, line in enumerate(lines, 1):
         if _CONTROL_CHARACTER.search(line):
             raise SetupError(Place(path, number), "the line has a control character: save the file as UTF-8 text")
         if found := _OTHER_SPACE.match(line.lstrip(" ")):
             raise SetupError(Place(path, number), f"the line is indented with U+{ord(found[0]):04X}: use plain spaces")
-    return text
+        if _NO_CHARACTER.search(line):
+            raise SetupError(Place(path, number), "an escape in this line is not a character of Unicode")
+    return lines
 
 
 def _syntax_error(path: str, lines: list[str], error: Any) -> SetupError:
@@ -135,11 +140,15 @@ def _syntax_error(path: str, lines: list[str], error: Any) -> SetupError:
     is_unclosed = re.search("quoted scalar|flow|simple key", error.context or "") and error.context_mark
     index = min((error.context_mark if is_unclosed else error.problem_mark).line, len(lines) - 1)
     place = Place(path, index + 1)
+    if "nesting" in error.problem:
+        return SetupError(place, _TOO_DEEP)
     if lines[index].lstrip(" ").startswith("\t"):
         return SetupError(place, "the line is indented with a tab: YAML needs spaces")
     # Python's parser quotes the character that it has found.
     problem = re.sub(r",? but (found|got) .*| '.+' (?=that)|(?<=character) '.+'", " ", error.problem).strip()
-    if re.search("alias|anchor|tag|next token", error.context or ""):
+    if "${" in lines[index]:
+        advice = "between brackets, put ${NAME} in quotation marks"
+    elif re.search("alias|anchor|tag|next token", error.context or ""):
         advice = f"if a value begins with one of * & ! % @ `, {_QUOTE_IT}"
     elif "escape" in problem or "hex" in problem:
         advice = "put a value with backslashes in single quotation marks"
@@ -175,7 +184,7 @@ class _Builder:
     def _node(self, event: Any, name: str, *, depth: int) -> Node:
         place, size_before = self._place(event), self._size
         if depth > DEPTH_MAX:
-            raise SetupError(place, f"the file is nested more than {DEPTH_MAX} levels deep")
+            raise SetupError(place, _TOO_DEEP)
         if _kind(event) == "Alias":
             return self._alias(event, name)
         if event.tag not in (None, _TEXT_TAG):
@@ -187,7 +196,7 @@ class _Builder:
         elif _kind(event) == "SequenceStart":
             value = [self._node(each, name, depth=depth + 1) for each in self._until("SequenceEnd")]
         else:
-            value = self._mapping(depth + 1)
+            value = self._mapping(name, depth + 1)
         self._grow(VALUE_SIZE, place)
         node = Node(place, name, value, self._size - size_before)
         if event.anchor:
@@ -202,7 +211,7 @@ class _Builder:
         self._grow(node.size, place)
         return replace(node, place=place, name=name)
 
-    def _mapping(self, depth: int) -> dict[str, Node]:
+    def _mapping(self, name: str, depth: int) -> dict[str, Node]:
         entries: dict[str, Node] = {}
         for event in self._until("MappingEnd"):
             place = self._place(event)
@@ -211,7 +220,8 @@ class _Builder:
             key: str = event.value
             self._grow(len(key), place)
             if key in entries:
-                raise SetupError(place, f"{key} is given twice, also in line {entries[key].place.line}")
+                shown = "this key" if name == "password" else key
+                raise SetupError(place, f"{shown} is given twice, also in line {entries[key].place.line}")
             entries[key] = replace(self._node(next(self._events), key, depth=depth), place=place)
         if _MERGE in entries:
             for merged in entries.pop(_MERGE).one_or_more():

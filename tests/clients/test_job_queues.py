@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -62,15 +61,18 @@ class AllDone(Exception):
     pass
 
 
-def test_worker_of_the_guide_holds_one_job_at_a_time(cluster: millstream.Cluster) -> None:
-    commands, program = re.findall(r"```(?:python)?\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
-    for command in commands.splitlines():
-        assert run(shlex.split(command)[1:]) == 0
+def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millstream.Cluster, tmp_path: Path) -> None:
+    setup, program = re.findall(r"```(?:python|yaml)?\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
+    (tmp_path / "queue.yaml").write_text(setup)
+    assert run(["apply", str(tmp_path / "queue.yaml")]) == 0
     jobs = [b"photo %d" % number for number in range(10)]
-    cluster.produce("photos", jobs)
-    done = []
+    cluster.produce("photos", [b"broken", *jobs])
+    done, failed = [], []
 
     def make_thumbnail(value: bytes) -> None:
+        if value == b"broken":
+            failed.append(value)
+            raise OSError
         done.append(value)
         if len(done) == 3:
             # This job takes long. Meanwhile, another worker gets the rest of the same batch.
@@ -87,6 +89,11 @@ def test_worker_of_the_guide_holds_one_job_at_a_time(cluster: millstream.Cluster
     names["worker"].close()
 
     assert done == jobs
+    assert len(failed) == 5
+    deadline = time.monotonic() + DEADLINE_S
+    while not (letters := cluster.records("dlq.photos")):
+        assert time.monotonic() < deadline
+    assert [letter.value for letter in letters] == [b"broken"]
 
 
 def test_new_worker_gets_few_jobs_and_more_when_it_is_fast(cluster: millstream.Cluster) -> None:
