@@ -128,7 +128,7 @@ def _usage_of(argument: TyperArgument) -> str:
 
 def _names(option: TyperOption, hint: Any) -> str:
     """For example `--partitions, -p N`."""
-    names = ", ".join([*option.opts, *option.secondary_opts])
+    names = ", ".join(sorted([*option.opts, *option.secondary_opts], key=lambda name: not name.startswith("--")))
     return names if option.is_flag else f"{names} {option.metavar or _value_name(hint)}"
 
 
