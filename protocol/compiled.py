@@ -18,7 +18,7 @@ from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
 from importlib.util import module_from_spec, source_hash, spec_from_file_location
 
 PACKAGE = "millstream.protocol"
-MODULES = ("produce_bytes", "records.decoding", "records.plain_batch", "records.walk")
+MODULES = ("produce_bytes", "records.decoding", "records.filtering", "records.plain_batch", "records.walk")
 # If this environment variable is not empty, the sources run.
 NO_EXTENSIONS = "MILLSTREAM_NO_EXTENSIONS"
 

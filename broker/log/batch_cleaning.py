@@ -13,8 +13,8 @@ A batch without records is kept in two cases. If it is the last batch of its pro
 sequence number. If it is the last batch of its new segment, it preserves the segment's end offset: recovery detects a
 missing segment by a gap between two segments.
 
-A tombstone is only removed if it is in the `OffsetMap`. So the same compaction removes all older records of its key,
-whatever earlier compactions have left.
+A tombstone is only removed if it is in `CleaningRules.offsets`. So the same compaction removes all older records of its
+key, whatever earlier compactions have left.
 
 The base offset and last offset of a kept batch never change, so records keep their offsets.
 
@@ -28,7 +28,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
-from hashlib import blake2b
+from operator import itemgetter
 
 from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.log_config import LONG_MAX
@@ -36,8 +36,11 @@ from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
 from millstream.protocol.records import (
     BatchHeader,
     ControlType,
+    Outline,
     empty_batch,
     filter_batch,
+    keep_latest,
+    mapped_offset,
     read_control_type,
     read_outlines,
     read_record_block,
@@ -47,19 +50,20 @@ from millstream.protocol.records import (
 BYTES_PER_ENTRY = 176
 MEMORY_BYTES_DEFAULT = 134_217_728
 
-# Longer keys are replaced by a digest of this size. Collisions are practically impossible. A digest takes longer than
-# all other work for a record, so keys such as UUIDs get none.
-DIGEST_BYTES = 47
+_has_value = itemgetter(3)  # of an outline
 
 
 @dataclass(frozen=True, slots=True)
 class CleaningRules:
     """Parameters of one compaction. New delete horizons follow from `now_ms`, and `expiry_ms` says which are over.
 
+    `offsets` has the latest record of each key in the part of the log that is not compacted yet, and the tombstones
+    that are past their horizon. `map_keys` fills it, in the order of the offsets.
+
     `last_offsets` maps a producer id to its epoch and the last offset of its data, or -1. `end_offset` is the exclusive
     end of the new segment. `is_replicated`: whether all replicas are in sync."""
 
-    offsets: OffsetMap
+    offsets: dict[bytes, int]
     now_ms: int
     expiry_ms: int
     delete_retention_ms: int
@@ -90,27 +94,24 @@ def clean_batch(
     if transactions.is_aborted(header):
         return _without_records(header, rules)
     block = read_record_block(batch, 0, header, DECOMPRESSED_BYTES_MAX)
-    tombstones_stay = not rules.is_past_horizon(header)
-    latest = rules.offsets.latest
-    kept, has_tombstone = [], False
-    for outline in read_outlines(block, header):
-        offset, _, key, has_value, _, _ = outline
-        if key is None or offset < (latest_offset := latest(key)):
-            continue
-        if has_value:
-            kept.append(outline)
-        elif tombstones_stay or offset != latest_offset:
-            kept.append(outline)
-            has_tombstone = True
+    offsets = rules.offsets
+    kept = keep_latest(read_outlines(block, header), offsets)
+    if rules.is_past_horizon(header):
+        kept = [outline for outline in kept if not _is_mapped_tombstone(outline, offsets)]
     if not kept:
         return _without_records(header, rules)
     old_horizon_ms = header.base_timestamp if header.has_delete_horizon else None
     horizon_ms = None
-    if has_tombstone:
+    if not all(map(_has_value, kept)):
         horizon_ms = rules.new_horizon_ms if old_horizon_ms is None else old_horizon_ms
     if len(kept) == header.record_count and horizon_ms == old_horizon_ms:
         return batch
     return filter_batch(header, block, kept, horizon_ms)
+
+
+def _is_mapped_tombstone(outline: Outline, offsets: dict[bytes, int]) -> bool:
+    offset, _, key, has_value, _, _ = outline
+    return not has_value and key is not None and offset == mapped_offset(key, offsets)
 
 
 def _clean_marker(
@@ -140,31 +141,6 @@ def _is_needed(header: BatchHeader, rules: CleaningRules) -> bool:
         return header.last_offset == last_offset
     # This epoch has only markers. The last one preserves the epoch.
     return header.is_control and header.producer_epoch == epoch
-
-
-class OffsetMap:
-    """Maps each key to the offset of its latest record, for the part of a log that is not compacted yet.
-
-    Also has the tombstones that are past their horizon. The caller keeps to the memory limit, see `entries_max`."""
-
-    __slots__ = ("_offsets", "entries_max")
-
-    def __init__(self, memory_bytes: int = MEMORY_BYTES_DEFAULT) -> None:
-        self.entries_max = max(1, memory_bytes // BYTES_PER_ENTRY)
-        self._offsets: dict[bytes, int] = {}
-
-    def put(self, key: bytes, offset: int) -> None:
-        """Offsets must be in ascending order, so the last call for a key has its latest record."""
-        self._offsets[key if len(key) < DIGEST_BYTES else blake2b(key, digest_size=DIGEST_BYTES).digest()] = offset
-
-    def latest(self, key: bytes) -> int:
-        """Returns -1 if the key is not in the mapped part."""
-        return self._offsets.get(
-            key if len(key) < DIGEST_BYTES else blake2b(key, digest_size=DIGEST_BYTES).digest(), -1
-        )
-
-    def __len__(self) -> int:
-        return len(self._offsets)
 
 
 class CleanedTransactions:

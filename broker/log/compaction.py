@@ -22,12 +22,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from millstream.broker.log.batch_cleaning import (
-    CleanedTransactions,
-    CleaningRules,
-    OffsetMap,
-    clean_batch,
-)
+from millstream.broker.log.batch_cleaning import BYTES_PER_ENTRY, CleanedTransactions, CleaningRules, clean_batch
 from millstream.broker.log.compaction_swap import (
     CLEANED_SUFFIX,
     begin_swap,
@@ -46,7 +41,7 @@ from millstream.broker.log.segment import (
 from millstream.broker.log.segment_check import DamageFound, ExpectedSegment, SegmentCheck
 from millstream.broker.log.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import BatchHeader
+from millstream.protocol.records import BatchHeader, map_keys
 from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
@@ -140,7 +135,7 @@ class Compaction:
         self._first_dirty_offset = work.first_dirty_offset
         self._now_ms = now_ms
         self._expiry_ms = expiry_ms
-        self._memory_bytes = memory_bytes
+        self._keys_max = max(1, memory_bytes // BYTES_PER_ENTRY)
         self._is_replicated = is_replicated
         self._segments = [s for s in log.segments[:-1] if s.base_offset < work.end_offset]
         self._segment_ends = [log.segment_end_offset(index) for index in range(len(self._segments))]
@@ -171,7 +166,7 @@ class Compaction:
                 for stored in block.stored()
             }
             rules = CleaningRules(
-                OffsetMap(self._memory_bytes),
+                {},
                 self._now_ms,
                 self._expiry_ms,
                 self._config.delete_retention_ms,
@@ -205,14 +200,12 @@ class Compaction:
             for batch, header in _batches(disk, segment, dirty_position, segment.size_bytes):
                 if header.is_control or not header.record_count or transactions.is_aborted(header):
                     continue
-                if has_progress and len(offsets) + header.record_count > offsets.entries_max:
+                if has_progress and len(offsets) + header.record_count > self._keys_max:
                     self.end_offset = header.base_offset
                     self._segments = [each for each in self._segments if each.base_offset < self.end_offset]
                     return
                 has_progress = True
-                for offset, _, key, _, _, _ in stored_outlines(batch, header):
-                    if key is not None:
-                        offsets.put(key, offset)
+                map_keys(stored_outlines(batch, header), offsets)
 
     def _map_expired_tombstones(
         self, disk: Disk, segment: Segment, rules: CleaningRules, transactions: CleanedTransactions
@@ -225,11 +218,9 @@ class Compaction:
             if header.next_offset > self._first_dirty_offset:
                 return position
             is_wanted = rules.is_past_horizon(header) and header.record_count and not header.is_control
-            if is_wanted and len(offsets) * 2 < offsets.entries_max and not transactions.is_aborted(header):
+            if is_wanted and len(offsets) * 2 < self._keys_max and not transactions.is_aborted(header):
                 [(batch, _)] = _batches(disk, segment, position, position + header.size_bytes)
-                for offset, _, key, has_value, _, _ in stored_outlines(batch, header):
-                    if key is not None and not has_value:
-                        offsets.put(key, offset)
+                map_keys([outline for outline in stored_outlines(batch, header) if not outline[3]], offsets)
         return segment.size_bytes
 
     def _grouped(self) -> Iterator[tuple[list[Segment], int]]:

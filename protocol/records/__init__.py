@@ -61,6 +61,7 @@ from millstream.protocol.records.control import (
 )
 from millstream.protocol.records.conversion import convert_down, convert_up
 from millstream.protocol.records.decoding import read_outlines, read_record_block, read_records
+from millstream.protocol.records.filtering import keep_latest, map_keys, mapped_offset
 from millstream.protocol.records.legacy import MessageSet, is_legacy, read_message_set, write_message_set
 from millstream.protocol.records.limits import CHOSEN_PRODUCER_ID_MIN, HEADERS_MAX, MESSAGES_MAX, BatchTooLarge
 from millstream.protocol.records.plain_batch import (
@@ -107,6 +108,9 @@ __all__ = [
     "is_legacy",
     "iterate_batches",
     "iterate_checked_batches",
+    "keep_latest",
+    "map_keys",
+    "mapped_offset",
     "null_key_indexes",
     "pack_unchecked",
     "peek_batch_header",

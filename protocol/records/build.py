@@ -14,6 +14,7 @@ from millstream.protocol.records.batch import (
     assemble,
 )
 from millstream.protocol.records.compression import Compression, compress
+from millstream.protocol.records.filtering import join_records
 from millstream.protocol.records.record import Outline, Record, encode_headers
 from millstream.protocol.records.varint import NULL_LENGTH, VARINTS, VARINTS_KNOWN, encode_varint
 
@@ -82,25 +83,18 @@ def build_batch(
 def filter_batch(header: BatchHeader, block: bytes, kept: list[Outline], delete_horizon_ms: int | None) -> bytes:
     """The batch with only some of its records (at least one), for compaction. Its offsets do not change.
 
-    `kept` are from `read_outlines(block, header)`. Only their sizes and timestamp deltas are encoded again.
+    `kept` are from `read_outlines(block, header)`.
     """
     attributes = header.attributes & (COMPRESSION_MASK | LOG_APPEND_TIME_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)
-    base_timestamp = max_timestamp = kept[0][1]
+    base_timestamp = kept[0][1]
     if delete_horizon_ms is not None:
         attributes |= DELETE_HORIZON_BIT
         base_timestamp = delete_horizon_ms
-    parts: list[bytes] = []
-    for _, timestamp, _, _, start, end in kept:
-        if timestamp > max_timestamp:
-            max_timestamp = timestamp
-        delta = timestamp - base_timestamp
-        encoded = VARINTS[delta] if 0 <= delta < VARINTS_KNOWN else encode_varint(delta)
-        size = 1 + len(encoded) + end - start
-        parts += (VARINTS[size] if size < VARINTS_KNOWN else encode_varint(size), b"\0", encoded, block[start:end])
+    records, max_timestamp = join_records(block, kept, base_timestamp)
     filtered = header._replace(
         attributes=attributes, base_timestamp=base_timestamp, max_timestamp=max_timestamp, record_count=len(kept)
     )
-    return assemble(filtered, compress(header.compression, b"".join(parts)))
+    return assemble(filtered, compress(header.compression, records))
 
 
 def encode_records(records: list[Record], base_offset: int, base_timestamp: int) -> bytes:

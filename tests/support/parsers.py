@@ -19,6 +19,7 @@ class Parsers:
         self.walk = self.modules["records.walk"]
         self.plain_batch = self.modules["records.plain_batch"]
         self.decoding = self.modules["records.decoding"]
+        self.filtering = self.modules["records.filtering"]
         self.produce_bytes = self.modules["produce_bytes"]
         # The only import of one of them by another.
         self.plain_batch.walk_records = self.walk.walk_records
@@ -34,7 +35,15 @@ class Parsers:
             "plain": len(batch) >= PLAIN_BATCH_BYTES_MIN and outcome(self.plain_batch.read_plain_batch, inside, 6, end),
             "records": outcome(self.decoding.read_records, batch, 0, header, decompressed_bytes_max=UNPACKED_BYTES_MAX),
             "outlines": outcome(self.decoding.read_outlines, batch[61:], header),
+            "filtered": outcome(self._filter, batch[61:], header),
         }
+
+    def _filter(self, block, header):
+        """What a compaction does with the records."""
+        outlines, offsets = self.decoding.read_outlines(block, header), {}
+        self.filtering.map_keys(outlines, offsets)
+        kept = self.filtering.keep_latest(outlines, offsets)
+        return offsets, kept and self.filtering.join_records(block, kept, kept[0][1])
 
     def read_request(self, data, start, end, version):
         """What each reader returns for a Produce request."""
