@@ -18,7 +18,7 @@ from typing import Protocol
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.platform.core_sharing import FollowingThread, run_on_any_core
 from millstream.broker.platform.platform import Worker, WorkerThread
 from millstream.wal import Buffer, Filesystem, Journal, StorageError
 
@@ -32,6 +32,8 @@ UNSYNCED_BYTES_MAX = 64 * 1024 * 1024
 # With this many entries waiting, a commit is delayed by up to so many iterations of the event loop.
 DELAYED_ENTRIES_MIN = 8
 COMMIT_DELAYS_MAX = 3
+# A commit of this size is not delayed, and may run on another core: copying its bytes takes longer than beginning it.
+LARGE_COMMIT_BYTES_MIN = 256 * 1024
 
 # Threads that sync segments at the same time. The committer's thread syncs one more.
 SYNC_THREADS = 8
@@ -96,6 +98,9 @@ class Committer:
         self._end_of_iteration = end_of_iteration
         self._worker = worker or WorkerThread("journal-committer")
         self._wake_worker = self._worker.wake
+        self._wake_for_large = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
+        # Size of the entries that were appended since the last `wake`.
+        self._new_bytes = 0
         # How often the next commit has been delayed. None if none is waiting.
         self._delays: int | None = None
         # A simulation has no threads.
@@ -121,6 +126,7 @@ class Committer:
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
         self._waiting.append((self.journal.enqueue(kind, parts), on_durable))
+        self._new_bytes += sum(map(len, parts))
 
     def append_reference(
         self,
@@ -150,7 +156,10 @@ class Committer:
         """Commit soon: when the loop has no more requests to handle, and after a few iterations at the latest.
 
         A commit costs as much processor time as many small requests, so larger ones serve more clients."""
-        if len(self._waiting) < DELAYED_ENTRIES_MIN:
+        new_bytes, self._new_bytes = self._new_bytes, 0
+        if new_bytes >= LARGE_COMMIT_BYTES_MIN:
+            self._wake_for_large()
+        elif len(self._waiting) < DELAYED_ENTRIES_MIN:
             self._wake_worker()
         elif self._delays is None:
             self._delays = 0
@@ -195,7 +204,7 @@ class Committer:
         if self.has_failed:
             return
         self.has_failed = True
-        self._wake_worker = _no_wake
+        self._wake_worker = self._wake_for_large = _no_wake
         self._waiting.clear()
         for caught_up in self._catch_up_waits:
             if not caught_up.done():

@@ -17,6 +17,7 @@ from millstream.broker.platform.platform import Worker, WorkerThread
 
 # The cores of this process, before any thread was bound to one.
 _ALL_CORES: set[int] = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else set()
+_ANY_CORE = -1
 
 
 def new_follower(new_worker: Callable[[str], Worker], name: str) -> Worker:
@@ -32,18 +33,24 @@ class FollowingThread(WorkerThread):
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
-        self._core = -1
+        self._core = _ANY_CORE
         # `PyDLL` keeps the interpreter's lock, which is faster for such a short call.
         self._current_core: Callable[[], int] = ctypes.PyDLL(None).sched_getcpu
         self._wake_there = self.wake
         self.wake = self._move_and_wake
 
     def _move_and_wake(self) -> None:
-        core = self._current_core()
+        self._wake_on(self._current_core())
+
+    def wake_on_any_core(self) -> None:
+        """For work that mostly runs without the interpreter's lock, and so at the same time as the event loop."""
+        self._wake_on(_ANY_CORE)
+
+    def _wake_on(self, core: int) -> None:
         # When the thread has ended, another one may have its id.
         if core != self._core and self._thread.is_alive() and self._thread.native_id is not None:
             self._core = core
-            _run_on(self._thread.native_id, {core})
+            _run_on(self._thread.native_id, _ALL_CORES if core == _ANY_CORE else {core})
         self._wake_there()
 
 

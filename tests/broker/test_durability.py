@@ -11,7 +11,13 @@ from functools import partial
 import pytest
 from simulation import SimulatedFilesystem
 
-from millstream.broker.durability import DELAYED_ENTRIES_MIN, Committer, IntervalCommitter, PageCache
+from millstream.broker.durability import (
+    DELAYED_ENTRIES_MIN,
+    LARGE_COMMIT_BYTES_MIN,
+    Committer,
+    IntervalCommitter,
+    PageCache,
+)
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.platform import WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
@@ -35,6 +41,23 @@ def test_callbacks_run_in_order_and_before_catch_up_returns() -> None:
         await committer.catch_up()
         assert called == ["a", "b"]
         await committer.catch_up()
+        committer.stop()
+
+    asyncio.run(scenario())
+
+
+def test_large_commit_begins_before_the_next_iteration() -> None:
+    async def scenario() -> None:
+        committer = committer_on(SimulatedFilesystem(), [])
+        has_begun, commit = threading.Event(), committer._commit_journal
+        committer._commit_journal = lambda: has_begun.set() or commit()
+        committer.start()
+        for _ in range(DELAYED_ENTRIES_MIN):
+            committer.append(1, [bytes(LARGE_COMMIT_BYTES_MIN // DELAYED_ENTRIES_MIN)], lambda: None)
+
+        committer.wake()
+
+        assert has_begun.wait(60)  # blocks the event loop
         committer.stop()
 
     asyncio.run(scenario())

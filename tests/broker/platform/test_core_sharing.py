@@ -6,6 +6,7 @@ import os
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from queue import SimpleQueue
 
 import pytest
 
@@ -38,6 +39,20 @@ def test_worker_runs_on_the_core_of_the_thread_that_wakes_it() -> None:
         waking.join()
     worker.stop()
     assert found[: len(cores)] == [{core} for core in cores]
+
+
+def test_thread_leaves_the_core_of_its_waker_when_it_is_woken_on_any_core() -> None:
+    found: SimpleQueue[set[int]] = SimpleQueue()
+    worker = FollowingThread("test")
+    worker.start(lambda: found.put(os.sched_getaffinity(0)) or True)
+
+    cores = []
+    for wake in (worker.wake, worker.wake_on_any_core, worker.wake):
+        wake()
+        cores.append(found.get(timeout=60))
+    worker.stop()
+
+    assert [len(each) for each in cores] == [1, len(os.sched_getaffinity(0)), 1]
 
 
 def test_thread_that_has_ended_is_not_moved(monkeypatch: pytest.MonkeyPatch) -> None:
