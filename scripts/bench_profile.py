@@ -26,10 +26,7 @@ ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT))
 
 import typer  # noqa: E402
-from bench_suite import PAGE, STORED, machine  # noqa: E402
 
-from laboratory import result_store  # noqa: E402
-from laboratory.performance_page import write_page  # noqa: E402
 from laboratory.servers import Millstream  # noqa: E402
 from millstream.broker.bench.cluster import BenchError  # noqa: E402
 from millstream.broker.bench.load import Second  # noqa: E402
@@ -39,15 +36,15 @@ from millstream.broker.bench.run import run_benchmark  # noqa: E402
 
 SAMPLES_PER_S = 250
 _TOPIC = "bench"
-_PRODUCE: dict[str, Any] = {"concurrency": 128, "message_size": 256, "acks": 1, "warmup_s": 3.0}
+_PRODUCE: dict[str, Any] = {"concurrency": 128, "payload_pattern": "events", "acks": 1, "warmup_s": 3.0}
 _WIDE: dict[str, Any] = {"partitions": 16, "partitions_per_request": 16}
 _FILL: dict[str, Any] = {"concurrency": 4, "records_per_request": 100, "message_count": 1_000_000, "duration_s": 300.0}
 # Enough records to read during the whole sampling.
 _FETCH: dict[str, Any] = {"mode": "consume", "consumers": 16, "fan_out": True, "fetch_bytes_max": 65_536}
 _FETCH |= {"concurrency": BenchOptions.concurrency}  # consume mode does not accept another value
-# The measured loads, and their titles in the table.
+# The measured loads, and their titles.
 WORK = {
-    "produce": "single-record produce, 128 connections, acks=1",
+    "produce": "produce with one event, 128 connections, acks=1",
     "wide": "produce with 16 partitions per request, 128 connections, acks=1",
     "fetch": "fetch of 64 KB, 16 consumers",
 }
@@ -156,15 +153,11 @@ def profile(work: str, seconds: float) -> dict[str, Any]:
         shutil.rmtree(directory, ignore_errors=True)
 
 
-def main(
-    seconds: Annotated[float, typer.Option(min=2, help="Duration of each measurement.")] = 10.0,
-    write: Annotated[bool, typer.Option("--write/--no-write", help="Update docs/PERFORMANCE.md.")] = True,
-) -> None:
+def main(seconds: Annotated[float, typer.Option(min=2, help="Duration of each measurement.")] = 10.0) -> None:
     """Measure the CPU time per request, and print it by stage."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     if shutil.which("py-spy") is None:
         sys.exit("py-spy is not installed: run `pip install py-spy`")
-    before = result_store.load(STORED)
     for work, title in WORK.items():
         began = time.monotonic()
         try:
@@ -174,10 +167,6 @@ def main(
         print(f"{title}: {found['us']:.1f} µs of CPU per request ({time.monotonic() - began:.0f} s)")
         for stage, us in found["stages"].items():
             print(f"  {us:6.2f} µs  {stage}")
-        before.setdefault("budget", {})[work] = {"title": title, "about": machine(), **found}
-    if write:
-        result_store.write(STORED, before)
-        write_page(PAGE, before)
 
 
 if __name__ == "__main__":

@@ -4,8 +4,6 @@ closed loop   every connection keeps `in_flight` requests in flight; latency is 
 open loop     requests are due at fixed times, whether or not the broker keeps up; latency is measured from the time a
               request was due, even if no connection was free then
 acks=0        there are no responses; a request is complete when the socket has accepted it
-
-docs/PERFORMANCE.md has the costs per request.
 """
 
 from __future__ import annotations

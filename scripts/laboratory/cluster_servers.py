@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from laboratory.servers import Place, Server, free_places
@@ -11,7 +11,7 @@ from laboratory.servers import Place, Server, free_places
 NODES = 3
 
 # Creates a node: Millstream or Kafka.
-MakeNode = Callable[[Path, dict[str, str], Place, list[Place]], Server]
+MakeNode = Callable[[Path, dict[str, str], Place | None, Sequence[Place]], Server]
 
 
 class ClusterServers:
@@ -49,6 +49,9 @@ class ClusterServers:
     def at(self, port: int) -> Server:
         """The node that listens on this port."""
         return next(node for node in self.nodes if node.port == port)
+
+    def topic_bytes(self, topic: str) -> int:
+        return sum(node.topic_bytes(topic) for node in self.nodes)
 
     def resident_mb(self) -> float:
         return sum(node.resident_mb() for node in self.nodes)

@@ -7,15 +7,13 @@ sync before the next leader is killed. At the end, all acknowledged records are 
 
 from __future__ import annotations
 
-import dataclasses
 import math
-import statistics
 import time
+from contextlib import closing
 
 from laboratory.cluster_servers import ClusterServers
-from laboratory.measurement import Measurement, options_of
-from laboratory.scenario import QUICK_KILLS, Scenario
-from laboratory.servers import Server, UnderTest
+from laboratory.servers import Server
+from laboratory.turn import Figures, Turn, require_all_records
 from millstream.broker.bench.cluster import BenchError, new_client, wait_for_leaders
 from millstream.broker.bench.load import LoadResult, Second
 from millstream.broker.bench.results import SilentObserver
@@ -24,7 +22,6 @@ from millstream.broker.bench.window import LONG_GAP_NS, NS_PER_S
 from millstream.broker.client.errors import check
 from millstream.protocol import ErrorCode, KafkaError
 
-TOPIC = "failover"
 # Seconds with acknowledgements before the next kill or start.
 _STEADY_S = 2
 # The measurement fails if nothing is acknowledged for this time.
@@ -32,32 +29,19 @@ GAP_LIMIT_S = 120.0
 CATCH_UP_LIMIT_S = 120.0
 
 
-def measure_failover(scenario: Scenario, server: UnderTest, side: str, quick: bool) -> Measurement:
-    assert isinstance(server, ClusterServers), "a failover needs a cluster"
-    options = dataclasses.replace(options_of(scenario, server, quick=quick), topic=TOPIC)
-    client = new_client(server.bootstrap)
-    try:
+def fail_over(turn: Turn) -> Figures:
+    """Kill the leader once. `gap_s` is the longest time without an acknowledgement."""
+    assert isinstance(turn.server, ClusterServers), "a failover needs a cluster"
+    writers = {"concurrency": 16, "payload_pattern": "events", "acks": -1}
+    options = turn.options(**writers, replication_factor=3, duration_s=GAP_LIMIT_S + CATCH_UP_LIMIT_S)
+    killer = LeaderKiller(turn.server, turn.topic, kills=1)
+    with closing(new_client(turn.server.bootstrap)) as client:
         prepare_topic(client, options)
-        killer = LeaderKiller(server, QUICK_KILLS if quick else scenario.kills)
         result = run_produce(client, options, killer, should_stop=lambda: killer.is_done)
-    finally:
-        client.close()
-    gaps = gaps_of_kills(result.load, killer.killed_ns)
-    if len(gaps) < killer.kills:
-        raise BenchError(f"only {len(gaps)} of {killer.kills} kills were possible within {options.duration_s:.0f} s")
-    found = result.verification
-    assert found is not None, "the options must enable verification"
-    return Measurement(
-        side=side,
-        figures={
-            "gap_s": max(gaps),
-            "gap_median_s": statistics.median(gaps),
-            "failed": result.load.failed,
-            "records_per_s": result.load.records_per_s,
-            "resident_mb": server.resident_mb(),
-        },
-        faults=found.faults,
-    )
+    require_all_records(result.verification)
+    if not killer.is_done:
+        raise BenchError(f"the failover did not end within {options.duration_s:.0f} s")
+    return {"gap_s": max(gaps_of_kills(result.load, killer.killed_ns))}
 
 
 def gaps_of_kills(load: LoadResult, killed_ns: list[int]) -> list[float]:
@@ -74,11 +58,12 @@ def gaps_of_kills(load: LoadResult, killed_ns: list[int]) -> list[float]:
 class LeaderKiller(SilentObserver):
     """Alternately kills the leader and starts it again, each time after writes have succeeded for `_STEADY_S`."""
 
-    def __init__(self, servers: ClusterServers, kills: int) -> None:
+    def __init__(self, servers: ClusterServers, topic: str, *, kills: int) -> None:
         self.kills = kills
         self.killed_ns: list[int] = []
         self.is_done = False
         self._servers = servers
+        self._topic = topic
         self._down: Server | None = None
         self._since_ns = 0  # time of the last kill or start; seconds that began earlier are ignored
         self._steady_s = 0
@@ -109,7 +94,7 @@ class LeaderKiller(SilentObserver):
     def _leader(self) -> Server:
         client = new_client(self._servers.bootstrap)
         try:
-            return self._servers.at(wait_for_leaders(client, TOPIC)[0][1])
+            return self._servers.at(wait_for_leaders(client, self._topic)[0][1])
         finally:
             client.close()
 
@@ -118,8 +103,8 @@ class LeaderKiller(SilentObserver):
         client = new_client(self._servers.bootstrap, timeout_s=CATCH_UP_LIMIT_S)
 
         def require_all() -> None:
-            topic = client.metadata([TOPIC]).topics[0]
-            check(topic.error_code, None, about=TOPIC)
+            topic = client.metadata([self._topic]).topics[0]
+            check(topic.error_code, None, about=self._topic)
             if len(topic.partitions[0].isr_nodes) < len(self._servers.nodes):
                 raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "a replica is not in sync")
 

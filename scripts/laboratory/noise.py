@@ -5,11 +5,14 @@ from __future__ import annotations
 import os
 import resource
 import time
+from collections.abc import Callable
 
 _CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
 
 # A measurement is noisy if other programs used more cores than this.
 NOISY_CORES = 0.2
+# The system counts CPU time in ticks, which say nothing about a shorter time.
+_SHORTEST_S = 1.0
 _KERNEL_THREAD = 0x0020_0000  # PF_KTHREAD in a process's flags
 IN_MEMORY = ("tmpfs", "ramfs")
 
@@ -20,19 +23,18 @@ class NoiseMeter:
     Kernel threads do not count: they write the broker's data to the disk.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, brokers_cpu_s: Callable[[], float]) -> None:
+        """`brokers_cpu_s` returns the CPU time of all brokers that are running."""
+        self._brokers_cpu_s = brokers_cpu_s
         self._began = time.monotonic()
-        self._busy = _busy_s() - _kernel_threads_s()
-        self._ours = _ours_s()
+        self._before_s = self._others_s()
 
-    def others_cores(self, broker_cpu_s: float) -> float:
-        """The average number of cores that other programs used, or 0 if the system does not report it.
+    def others_cores(self) -> float:
+        """The average number of cores that other programs used, or 0 if the system does not report it."""
+        return max(self._others_s() - self._before_s, 0.0) / max(time.monotonic() - self._began, _SHORTEST_S)
 
-        `broker_cpu_s` is the CPU time of the broker that is still running.
-        """
-        elapsed = time.monotonic() - self._began
-        others = _busy_s() - _kernel_threads_s() - self._busy - (_ours_s() - self._ours) - broker_cpu_s
-        return max(others / elapsed, 0.0) if elapsed else 0.0
+    def _others_s(self) -> float:
+        return _busy_s() - _kernel_threads_s() - _ours_s() - self._brokers_cpu_s()
 
 
 def filesystem_of(path: str) -> str:

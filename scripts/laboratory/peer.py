@@ -79,6 +79,15 @@ def ensure_libraries() -> Path:
     return CACHE / "libs"
 
 
+def java_command(main_class: str, heap: str, directory: Path) -> list[str]:
+    """Runs a class of Kafka with the flags of Kafka's start script. Writes the settings of its log to `directory`."""
+    (directory / "log4j2.xml").write_text(_LOGGING)
+    flags = ["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
+    flags += ["-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]
+    flags += [f"-Dlog4j2.configurationFile={directory / 'log4j2.xml'}"]
+    return ["java", f"-Xms{heap}", f"-Xmx{heap}", *flags, "-cp", f"{ensure_libraries()}/*", main_class]
+
+
 class Kafka(Server):
     label = "Apache Kafka"
 
@@ -86,23 +95,14 @@ class Kafka(Server):
         super().prepare()
         self._properties = self.directory / "server.properties"
         self._properties.write_text("".join(f"{key}={value}\n" for key, value in self._settings().items()))
-        (self.directory / "log4j2.xml").write_text(_LOGGING)
-        command = self._java("kafka.tools.StorageTool", "256m")
+        command = java_command("kafka.tools.StorageTool", "256m", self.directory)
         command += ["format", "-t", _CLUSTER_ID, "-c", str(self._properties), "--ignore-formatted"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=FORMAT_TIMEOUT_S)
         if done.returncode:
             raise BenchError(f"cannot format Kafka's storage:\n{done.stdout}{done.stderr}")
 
     def command(self) -> list[str]:
-        return [*self._java("kafka.Kafka", HEAP), str(self._properties)]
-
-    def _java(self, main_class: str, heap: str) -> list[str]:
-        # The same flags as in Kafka's start script.
-        flags = ["-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"]
-        flags += ["-XX:+ExplicitGCInvokesConcurrent", "-Djava.awt.headless=true"]
-        logging = f"-Dlog4j2.configurationFile={self.directory / 'log4j2.xml'}"
-        classes = f"{ensure_libraries()}/*"
-        return ["java", f"-Xms{heap}", f"-Xmx{heap}", *flags, logging, "-cp", classes, main_class]
+        return [*java_command("kafka.Kafka", HEAP, self.directory), str(self._properties)]
 
     def _settings(self) -> dict[str, str]:
         controller = f"127.0.0.1:{self.place.controller_port}"
@@ -112,8 +112,8 @@ class Kafka(Server):
             "node.id": str(self.place.node_id),
             "controller.quorum.voters": voters(self.nodes),
             "controller.listener.names": "CONTROLLER",
-            "listeners": f"{self.client_listeners},CONTROLLER://{controller}",
-            "advertised.listeners": self.client_listeners,
+            "listeners": f"PLAINTEXT://{self.bootstrap},CONTROLLER://{controller}",
+            "advertised.listeners": f"PLAINTEXT://{self.bootstrap}",
             "log.dirs": str(self.directory / "data"),
             "default.replication.factor": replicas,
             "offsets.topic.replication.factor": replicas,

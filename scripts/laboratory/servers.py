@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import IO, Protocol
 
 import millstream
-from laboratory.secured import SecuredListener
 from millstream.broker.bench.cluster import BenchError, new_client
 from millstream.broker.client.errors import ClientError
 from millstream.protocol import KafkaError
@@ -26,9 +25,8 @@ from millstream.protocol import KafkaError
 # The installed package.
 CODE = Path(millstream.__file__).parent
 
-# Kafka needs minutes to recover or close 10,000 partitions on a busy machine.
-READY_TIMEOUT_S = 300.0
-STOP_TIMEOUT_S = 300.0
+READY_TIMEOUT_S = 120.0
+STOP_TIMEOUT_S = 120.0
 # Outside the range for outgoing connections, so that a port is still free when its node is restarted.
 FIRST_PORT, LAST_PORT = 10_240, 32_000
 _POLL_INTERVAL_S = 0.005
@@ -60,6 +58,7 @@ class UnderTest(Protocol):
     def start(self) -> float: ...
     def stop(self) -> float: ...
     def kill(self) -> None: ...
+    def topic_bytes(self, topic: str) -> int: ...
     def resident_mb(self) -> float: ...
     def cpu_s(self) -> float: ...
     def compiler_cpu_s(self) -> float: ...
@@ -83,10 +82,6 @@ class Server:
         self.port = self.place.port
         self.process: subprocess.Popen[bytes] | None = None
         self._log: IO[bytes] | None = None
-        # The Python that runs Millstream.
-        self.python = sys.executable
-        # An additional listener with TLS or logins.
-        self.secured: SecuredListener | None = None
 
     @property
     def bootstrap(self) -> str:
@@ -95,29 +90,27 @@ class Server:
     def prepare(self) -> None:
         """Preparation before the first start, which is not part of the measured start time."""
         self.directory.mkdir(parents=True, exist_ok=True)
-        if self.secured is not None:
-            self.settings = {**self.secured.prepare(), **self.settings}
-
-    @property
-    def client_listeners(self) -> str:
-        more = "" if self.secured is None else f",{self.secured.protocol}://{self.secured.address}"
-        return f"PLAINTEXT://{self.bootstrap}{more}"
 
     def command(self) -> list[str]:
         raise NotImplementedError
 
     def start(self) -> float:
-        """Start the broker. Returns the seconds until its metadata response lists all of its processes."""
+        """Start the broker. Returns the seconds until its metadata response lists it."""
         began = time.monotonic()
         self.launch()
-        self.wait_until_ready(int(self.settings.get("processes", 1)))
+        self.wait_until_ready()
         return time.monotonic() - began
 
     def launch(self) -> None:
         command = self.command()
         self._log = (self.directory / "server.log").open("ab")
         self.process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=self._log, stderr=subprocess.STDOUT, start_new_session=True
+            command,
+            cwd=self.directory,  # in a checkout, `python -m` would run that instead of its own installation
+            stdin=subprocess.DEVNULL,
+            stdout=self._log,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,
         )
 
     def wait_until_ready(self, brokers: int = 1) -> None:
@@ -157,11 +150,7 @@ class Server:
             return 0.0
         began = time.monotonic()
         assert self._log is not None
-        others = _children(process.pid) if how is signal.SIGKILL else []
         process.send_signal(how)
-        for pid in others:
-            with suppress(ProcessLookupError):  # it has noticed the end of the first one
-                os.kill(pid, how)
         has_ended = process.poll() is not None or _has_ended(process.pid, STOP_TIMEOUT_S)
         seconds = time.monotonic() - began
         if not has_ended:
@@ -175,13 +164,22 @@ class Server:
     def log_text(self) -> str:
         return (self.directory / "server.log").read_text(errors="replace")
 
+    def topic_bytes(self, topic: str) -> int:
+        """The size of the topic's segments, also while their directories wait for their deletion."""
+        total = 0
+        with suppress(FileNotFoundError):  # a directory has just been deleted
+            for path in self.directory.glob(f"data/{topic}-*/*.log"):
+                with suppress(FileNotFoundError):
+                    total += path.stat().st_size
+        return total
+
     def resident_mb(self) -> float:
-        """Resident memory, or 0 if the process has exited or the system does not report it."""
-        return sum(int(stat[_RESIDENT_PAGES]) for stat in self._stats()) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+        """Resident memory, or 0 if the process has exited."""
+        return self._stat(_RESIDENT_PAGES) * os.sysconf("SC_PAGE_SIZE") / (1 << 20)
 
     def cpu_s(self) -> float:
         """CPU time since the last start, or 0 if the process has exited."""
-        return sum(int(stat[_USER_TICKS]) + int(stat[_SYSTEM_TICKS]) for stat in self._stats()) / _CLOCK_TICKS
+        return (self._stat(_USER_TICKS) + self._stat(_SYSTEM_TICKS)) / _CLOCK_TICKS
 
     def compiler_cpu_s(self) -> float:
         """CPU time of the threads with which a JVM compiles its code. 0 for other programs."""
@@ -194,23 +192,10 @@ class Server:
                     ticks += int(stat[_USER_TICKS]) + int(stat[_SYSTEM_TICKS])
         return ticks / _CLOCK_TICKS
 
-    def _stats(self) -> list[list[str]]:
-        """The fields of /proc/PID/stat behind the name, for each process of the broker."""
+    def _stat(self, field: int) -> int:
         if self.process is None:
-            return []
-        found = []
-        for pid in (self.process.pid, *_children(self.process.pid)):
-            with suppress(OSError):  # the process has exited
-                found.append(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split())
-        return found
-
-
-def _children(pid: int) -> list[int]:
-    """The further processes of a broker that runs with `--processes`."""
-    try:
-        return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text().split()]
-    except OSError:
-        return []
+            return 0
+        return int(Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()[field])
 
 
 def _has_ended(pid: int, timeout_s: float) -> bool:
@@ -222,13 +207,20 @@ def _has_ended(pid: int, timeout_s: float) -> bool:
         os.close(descriptor)
 
 
-def free_threaded_python() -> str | None:
-    """A Python without the interpreter's lock that has Millstream's dependencies, or None if none is named."""
-    return os.environ.get("FREE_THREADED_PYTHON") or None
-
-
 class Millstream(Server):
     label = "Millstream"
+
+    def __init__(
+        self,
+        directory: Path,
+        settings: dict[str, str],
+        place: Place | None = None,
+        nodes: Sequence[Place] = (),
+        *,
+        python: str = sys.executable,
+    ) -> None:
+        super().__init__(directory, settings, place, nodes)
+        self.python = os.path.abspath(python)
 
     def prepare(self) -> None:
         """Compile the bytecode, as pip does. Otherwise the start would include the compilation."""
@@ -240,7 +232,7 @@ class Millstream(Server):
 
     def command(self) -> list[str]:
         settings = {
-            "listeners": self.client_listeners,
+            "listeners": f"PLAINTEXT://{self.bootstrap}",
             "log.dirs": str(self.directory / "data"),
             "group.initial.rebalance.delay.ms": "0",
             **(self._cluster_settings() if len(self.nodes) > 1 else {}),

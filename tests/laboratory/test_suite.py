@@ -1,311 +1,116 @@
-"""The benchmark suite: scenarios, ratios, scheduling, and the generated page and charts."""
+"""The benchmark suite: turns, ratios, stored results and the generated pages."""
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-from typing import Any
-from xml.etree import ElementTree
+import dataclasses
 
 import pytest
-from rich.console import Console
-from support.bench.outcomes import ABOUT, outcome_of, scenario_named
 
-from laboratory.cluster_servers import ClusterServers
-from laboratory.measurement import measurement_of
-from laboratory.performance_page import growth_pictures, render, write_headline, write_page
-from laboratory.result_store import save
-from laboratory.scenario import MORE_IS_BETTER, SIDES, UNITS, Scenario
-from laboratory.scenarios import SCENARIOS, select
-from laboratory.servers import Millstream
-from laboratory.suite import Suite, groups, ratio
-from laboratory.suite_report import write_suite_report
-from laboratory.warm_up import REHEARSAL_S, REHEARSALS_MAX, Plateau, repeat_until_steady, repeat_while_compiling
+from laboratory import results
+from laboratory.performance_page import headline, missing
+from laboratory.scenarios import SCENARIOS, SIDES
+from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
+from laboratory.turn import require_all_records
 from millstream.broker.bench.cluster import BenchError
-from millstream.broker.bench.load import LoadResult, Second
-from millstream.broker.bench.options import BenchOptions
-from millstream.broker.bench.report import Line, chart, number_text
-from millstream.broker.bench.results import result_of
+from millstream.broker.bench.verify import Verification
+
+BY_NAME = {scenario.name: scenario for scenario in SCENARIOS}
 
 
-@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name)
-def test_scenario_has_valid_options_metrics_and_goals(scenario: Scenario) -> None:
-    for quick in ({}, scenario.quick):
-        BenchOptions(**{**scenario.options, **quick})
-    assert scenario.metric in MORE_IS_BETTER and scenario.metric in UNITS
-    assert set(scenario.sides) <= set(SIDES)
-    for bar in scenario.bars:
-        assert {bar.ours, bar.peer} <= set(scenario.sides)
-        assert bar.must <= bar.aim
+def rounds_of(metric, **values):
+    return {side: [{metric: value, "others_cores": 0.0} for value in found] for side, found in values.items()}
 
 
-def test_scenario_names_are_unique_and_all_tables_have_scenarios() -> None:
-    names = [scenario.name for scenario in SCENARIOS]
-
-    assert len(set(names)) == len(names)
-    assert {scenario.number for scenario in SCENARIOS} == set(range(1, 13))
-
-
-def test_scenarios_are_selected_by_name_prefix_or_number() -> None:
-    assert {scenario.name for scenario in select(["single*"])} == {"single-acks1", "single-acksall"}
-    assert {scenario.name for scenario in select(["start-1000"])} == {"start-1000"}
-    assert {scenario.number for scenario in select(["7"])} == {7}
-    assert len(select([])) == len(SCENARIOS)
+def test_scenarios_have_unique_names_known_sides_and_units():
+    assert len(BY_NAME) == len(SCENARIOS)
+    assert all({"durable", "kafka"} <= set(each.sides) <= set(SIDES) for each in SCENARIOS)
+    assert all(each.metric in results.UNITS for each in SCENARIOS)
 
 
-def test_ratio_above_1_is_better_for_all_metrics() -> None:
-    assert ratio(200.0, 100.0, "records_per_s") == 2.0
-    assert ratio(50.0, 100.0, "p99_us") == 2.0
+@pytest.mark.parametrize(("metric", "expected"), [("records_per_s", [2.0, 0.25]), ("p99_us", [0.5, 4.0])])
+def test_ratios_compare_turns_of_the_same_round_and_are_above_1_when_better(metric, expected):
+    rounds = rounds_of(metric, durable=[2.0, 1.0], kafka=[1.0, 4.0])
+
+    assert results.ratios(rounds, "durable", "kafka", metric) == expected
+    assert results.ratios(rounds, "os", "kafka", metric) == []
 
 
-def test_ratio_is_the_median_of_the_rounds() -> None:
-    outcome = outcome_of("auto-create-10", commit=[1.0, 2.0, 1.0], kafka=[3.0, 4.0, 5.0])
-
-    (found,) = outcome.ratios
-    assert found.rounds == [3.0, 2.0, 5.0]
-    assert found.median == 3.0
+def test_figures_are_shown_with_three_digits_and_ratios_with_their_range():
+    assert results.value_text(1_234_567, "records_per_s") == "1,230,000 records/s"
+    assert results.value_text(4567, "p99_us") == "4.57 ms"
+    assert results.ratio_text([3.0, 0.5, 20.4]) == "3.00 (0.50–20)"
 
 
-def test_there_is_no_ratio_without_kafka() -> None:
-    assert outcome_of("auto-create-10", commit=[1.0]).ratios == []
+def test_stored_results_are_dropped_when_those_of_another_commit_are_saved(tmp_path):
+    path, rounds = tmp_path / "performance.json", rounds_of("start_s", durable=[1.0])
+    results.save(path, {"commit": "a"}, "start", rounds)
+    results.save(path, {"commit": "a"}, "lz4", rounds)
+    assert results.load(path)["scenarios"] == {"start": rounds, "lz4": rounds}
+
+    results.save(path, {"commit": "b"}, "zstd", rounds)
+
+    assert results.load(path) == {"about": {"commit": "b"}, "scenarios": {"zstd": rounds}}
 
 
-def test_page_keeps_results_of_scenarios_that_are_not_run_again(tmp_path: Path) -> None:
-    path = tmp_path / "performance.json"
-    save(path, outcome_of("auto-create-10", commit=[0.010], kafka=[0.350]), ABOUT)
-    stored = save(path, outcome_of("auto-create-128", commit=[0.1], kafka=[0.9]), ABOUT)
-
-    page = render("before\n<!-- table 7 -->\nold\n<!-- end -->\nafter\n", stored)
-
-    assert "old" not in page and page.startswith("before\n") and page.endswith("after\n")
-    assert "**35.00 ×**" in page and "**9.00 ×**" in page
+def even_results():
+    return {each.name: rounds_of(each.metric, **{side: [1.0] for side in each.sides}) for each in SCENARIOS}
 
 
-def test_goals_are_not_judged_when_the_machine_was_noisy(tmp_path: Path) -> None:
-    quiet, noisy = (outcome_of("auto-create-10", commit=[0.01], kafka=[0.35]) for _ in range(2))
-    noisy.measurements[0].figures["others_cores"] = 1.5
-    pages = [
-        render("<!-- table 7 -->\n<!-- end -->\n", save(tmp_path / name, outcome, ABOUT))
-        for name, outcome in (("quiet", quiet), ("noisy", noisy))
-    ]
+def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
+    found = even_results()
+    del found["lz4"]["kafka"], found["zstd"]["baseline"], found["read"]
 
-    assert ["✓" in page for page in pages] == [True, False]
-    assert "other programs used up to 1.5 cores" in pages[1]
+    assert missing({"scenarios": found}) == ["lz4", "read"]
 
 
-def test_readme_gets_the_ratios_of_single_records(tmp_path: Path) -> None:
-    readme = tmp_path / "README.md"
-    readme.write_text("before <!-- speed -->old<!-- end --> after")
-    outcome = outcome_of("single-acks1", **{"commit": [800.0], "kafka": [1000.0], "kafka-durable": [100.0]})
+def test_headline_names_the_worst_and_the_best_load():
+    found = even_results()
+    found["lz4"]["kafka"][0]["records_per_s"] = 2.0
+    found["latency"]["kafka"][0]["p99_us"] = 3.0
+    found["start"]["kafka"][0]["start_s"] = 9.0
 
-    write_headline(readme, save(tmp_path / "stored.json", outcome, ABOUT))
+    text = headline({"scenarios": found})
 
-    assert "8 × as many" in readme.read_text() and "0.8 × as many" in readme.read_text()
-    assert readme.read_text().startswith("before <!-- speed -->") and readme.read_text().endswith("<!-- end --> after")
-
-
-def test_growth_chart_needs_two_points(tmp_path: Path) -> None:
-    path = tmp_path / "performance.json"
-    one = save(path, outcome_of("growth-size-16", commit=[1.0], kafka=[1.0]), ABOUT)
-    assert growth_pictures(one["scenarios"]) == {}
-
-    page = tmp_path / "PERFORMANCE.md"
-    page.write_text("<!-- growth -->\n<!-- end -->\n")
-    write_page(page, save(path, outcome_of("growth-size-4096", commit=[9.0], kafka=[8.0]), ABOUT))
-
-    names = ["growth-size-throughput", "growth-size-latency"]
-    assert [name in page.read_text() for name in names] == [True, True]
-    for name in names:
-        picture = ElementTree.parse(tmp_path / "performance" / f"{name}.svg").getroot()
-        assert len(picture.findall("{http://www.w3.org/2000/svg}circle")) == 4
+    assert text == f"between 0.50 × ({BY_NAME['lz4'].title}) and 3.00 × ({BY_NAME['latency'].title})"
 
 
-def test_page_lists_scenarios_by_machine_only_when_there_were_several(tmp_path: Path) -> None:
-    path = tmp_path / "performance.json"
-    about = {**ABOUT, "cores": 2, "cpu": "One", "memory_gb": 24, "system": "Linux", "python": "3.11"}
-    about |= {"kafka": "4.3.1", "java": ""}
-    one = save(path, outcome_of("start-empty", commit=[1.0]), about)
-    two = save(path, outcome_of("stop-1000", commit=[1.0]), {**about, "cpu": "Two"})
+@pytest.mark.parametrize(("compiling", "limit_s", "turns"), [([0.0, 0.5, 0.0, 1.0], 600.0, 3), ([1.0] * 3, 0.0, 2)])
+def test_warm_up_ends_when_the_jvm_has_compiled_or_the_time_is_up(compiling, limit_s, turns):
+    left = [COMPILING_CORES_MAX / 2 + cores for cores in compiling]
 
-    pages = [render("<!-- machine -->\n<!-- end -->\n", stored) for stored in (one, two)]
+    warm_up(lambda: {"compiling_cores": left.pop(0)}, limit_s)
 
-    assert "2 cores (One), 24 GB" in pages[0] and "`start-empty`" not in pages[0]
-    assert "(One)" in pages[1] and "(Two)" in pages[1] and "`stop-1000`" in pages[1]
+    assert len(compiling) - len(left) == turns
 
 
-def suite_of(**changes: Any) -> Suite:
-    fields: dict[str, Any] = {"with_peer": True, "rounds": 2, "quick": True, "console": Console(quiet=True)}
-    return Suite(**{**fields, **changes})
-
-
-def test_round_is_skipped_when_it_exceeds_the_time_budget() -> None:
-    suite = suite_of(budget_s=100.0)
-
-    assert list(suite.run([scenario_named("auto-create-10")], {"auto-create-10": 101.0})) == []
+def test_turn_fails_when_a_record_was_lost():
+    with pytest.raises(BenchError, match="not the acknowledged ones"):
+        require_all_records(Verification(acknowledged=2, read_back=1, lost=1))
 
 
 @pytest.mark.slow
-def test_side_that_cannot_start_is_reported_and_does_not_end_the_suite(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("FREE_THREADED_PYTHON", "/bin/false")
-    suite = suite_of(sides=["free-threaded"], rounds=1)
+def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_the_suite():
+    def fail(turn):
+        raise BenchError("no answer")
 
-    outcomes = list(suite.run([scenario_named("cores-single"), scenario_named("cores-wide")], {}))
+    broken = dataclasses.replace(BY_NAME["memory"], name="broken", load=fail)
+    memory = dataclasses.replace(BY_NAME["memory"], sides=("durable", "os", "kafka"))
+    lines = []
+    suite = Suite(sides=["durable", "os"], rounds=2, duration_s=2, say=lines.append)
 
-    assert [len(outcome.failures) for outcome in outcomes] == [1, 1]
-    assert "exited with status 1" in outcomes[0].failures[0]
+    (_, nothing), (_, rounds) = suite.run([broken, memory])
 
-
-def test_scenario_is_not_run_when_no_rounds_are_left() -> None:
-    suite = suite_of()
-
-    assert list(suite.run([scenario_named("auto-create-10")], {}, {"auto-create-10": 0})) == []
-
-
-def test_scenarios_are_grouped_when_they_share_a_broker() -> None:
-    together = groups([scenario_named(name) for name in ("single-acks1", "auto-create-10", "single-acksall")])
-
-    assert [[each.name for each in group] for group in together] == [
-        ["single-acks1", "single-acksall"],
-        ["auto-create-10"],
-    ]
+    assert nothing is None and lines[0] == "broken failed: no answer"
+    assert [line.split()[3] for line in lines[1:]] == ["durable", "os", "os", "durable"]
+    assert results.median(rounds, "os", "resident_mb") > 10
 
 
-def test_scenarios_of_a_group_need_the_same_broker_settings() -> None:
-    for group in groups(SCENARIOS):
-        assert len({(each.nodes, str(each.settings)) for each in group}) == 1
-        assert len(group) == 1 or all(each.kind not in ("start", "idle", "failover") for each in group)
+@pytest.mark.exhaustive
+@pytest.mark.parametrize("name", ["lz4", "compaction"])
+def test_scenario_measures_millstream(name):
+    lines = []
 
+    [(scenario, rounds)] = Suite(sides=["durable"], rounds=1, duration_s=2, say=lines.append).run([BY_NAME[name]])
 
-def test_round_has_no_ratio_when_one_side_failed() -> None:
-    outcome = outcome_of("auto-create-10", commit=[1.0, 2.0], kafka=[3.0, 4.0])
-    outcome.measurements = [each for each in outcome.measurements if (each.side, each.round) != ("commit", 0)]
-
-    assert [found.rounds for found in outcome.ratios] == [[2.0]]
-
-
-def test_duration_is_estimated_from_the_options_until_it_was_measured() -> None:
-    suite, scenario = suite_of(), scenario_named("growth-size-16")
-
-    assert suite.expected_s(scenario, 30.0) == 30.0
-    assert suite.expected_s(scenario, None) > scenario.quick["duration_s"] * 2
-    assert suite.expected_s(scenario_named("start-10000"), None) > suite.expected_s(scenario_named("start-1000"), None)
-    assert suite.expected_s(scenario_named("failover"), None) < scenario_named("failover").options["duration_s"]
-    assert suite_of(with_peer=False).expected_s(scenario, None) < suite.expected_s(scenario, None)
-
-
-@pytest.mark.parametrize("changes", [{}, {"mode": "consume", "fan_out": True, "consumers": 2}], ids=str)
-def test_measurement_fails_when_records_are_missing(changes: dict[str, Any]) -> None:
-    load = LoadResult(records=100, requests=100, elapsed_s=60.0)
-    options = BenchOptions(message_count=100, **changes)
-    result = result_of(options, load, None)
-    broker = ClusterServers(Path("unused"), {}, Millstream)
-
-    if changes:
-        with pytest.raises(BenchError, match="only 100 of 200"):
-            measurement_of("commit", result, broker)
-    else:
-        assert measurement_of("commit", result, broker).figures["elapsed_s"] == 60.0
-
-
-def test_broker_is_warm_when_its_rate_is_steady() -> None:
-    def is_warm_after(*records: int) -> bool:
-        plateau = Plateau(4)
-        for second, count in enumerate(records):
-            plateau.on_second(Second(float(second), records=count, elapsed_s=1.0))
-        return plateau.is_reached()
-
-    assert not is_warm_after(100, 100, 100)
-    assert not is_warm_after(10, 20, 30, 40, 50, 60, 70, 80)
-    assert is_warm_after(10, 20, 30, 40, 80, 81, 79, 80, 82, 80, 81, 83)
-
-
-def test_broker_is_not_warm_while_it_compiles_although_its_rate_is_steady() -> None:
-    compiled_s = iter([0.0, 0.5, 1.0, 1.5, 2.0, 2.01, 2.02])
-    plateau = Plateau(2, compiler_cpu_s=lambda: next(compiled_s))
-    is_warm = []
-    for second in range(6):
-        plateau.on_second(Second(float(second), records=100, elapsed_s=1.0))
-        is_warm.append(plateau.is_reached())
-
-    assert is_warm == [False] * 5 + [True]
-
-
-def test_broker_is_not_warm_before_the_minimum_number_of_records() -> None:
-    plateau = Plateau(1, least_records=100)
-    for second, count in enumerate((20, 20, 20, 20, 20)):
-        assert not plateau.is_reached()
-        plateau.on_second(Second(float(second), records=count, elapsed_s=1.0))
-    plateau.on_second(Second(6.0, records=500, elapsed_s=1.0))
-
-    assert not plateau.is_reached()
-    plateau.on_second(Second(7.0, records=510, elapsed_s=1.0))
-    assert plateau.is_reached()
-
-
-def test_load_is_repeated_until_it_gets_no_faster() -> None:
-    def repeats(*durations_s: float) -> int:
-        left = list(durations_s)
-        repeat_until_steady(lambda: left.pop(0))
-        return len(durations_s) - len(left)
-
-    assert repeats(1.0, 1.0, 1.0, 1.0, 1.0) == 4
-    # Durations of Kafka's login runs: one slower run must not end the warm-up.
-    assert repeats(5.8, 4.6, 4.2, 4.8, 3.9, 3.5, 3.6, 2.4, 2.3, 2.5, 2.8, 2.9) == 11
-
-
-def test_rehearsals_are_repeated_while_the_jvm_compiles() -> None:
-    def repeats(*compiling_s: float) -> int:
-        done: list[float] = []
-
-        def run() -> float:
-            done.append(compiling_s[len(done)])
-            return REHEARSAL_S
-
-        repeat_while_compiling(run, lambda: 40.0 + sum(done))
-        return len(done)
-
-    assert repeats(0.0, 0.0) == 1
-    # CPU seconds of Kafka's compiler in consecutive runs.
-    assert repeats(1.93, 1.14, 0.31, 0.13, 0.18) == 4
-    assert repeats(*[1.0] * 20) == REHEARSALS_MAX
-
-
-def test_page_shows_lost_records(tmp_path: Path) -> None:
-    outcome = outcome_of("auto-create-10", commit=[1.0])
-    outcome.measurements[0].faults = 3
-
-    page = render("<!-- table 7 -->\n<!-- end -->\n", save(tmp_path / "performance.json", outcome, ABOUT))
-
-    assert "3 records lost" in page
-
-
-def test_suite_report_has_a_page_and_valid_charts(tmp_path: Path) -> None:
-    page = write_suite_report(str(tmp_path), [outcome_of("auto-create-10", commit=[0.01], kafka=[0.3])])
-
-    assert "auto-create-10" in Path(page).read_text()
-    picture = ElementTree.parse(tmp_path / "auto-create-10-latency.svg").getroot()
-    assert len(picture.findall("{http://www.w3.org/2000/svg}polyline")) == 2
-
-
-def test_chart_without_points_is_valid() -> None:
-    ElementTree.fromstring(chart("empty", [Line("a & b", [])], x_label="<x>", y_label="y", x_is_log=True))
-
-
-@pytest.mark.parametrize("highest, labels", [(100.0, "20 40 60 80 100"), (36_516.0, "8k 16k 24k 32k 40k"), (0.0, "0")])
-def test_axis_has_round_numbers(highest: float, labels: str) -> None:
-    picture = chart("rates", [Line("ours", [(1.0, highest)])], x_label="s", y_label="y")
-
-    assert set(labels.split()) <= set(re.findall(r'text-anchor="end">([^<]+)<', picture))
-
-
-def test_axis_numbers_are_short() -> None:
-    assert [number_text(value) for value in (0.25, 12, 3400, 1_200_000)] == ["0.25", "12", "3.4k", "1.2M"]
-
-
-def test_page_shows_cpu_time_per_request_by_stage() -> None:
-    about = {**ABOUT, "load_average_after": 0.5}
-    entry = {"title": "one record", "about": about, "us": 3.5, "stages": {"log": 2.5, "handler": 1.0}}
-
-    page = render("<!-- budget -->\n<!-- end -->\n", {"scenarios": {}, "budget": {"produce": entry}})
-
-    assert "| log | 2.5 |" in page and "| **total** | **3.5** |" in page and "load average 0.5" in page
+    assert rounds is not None, lines
+    assert results.median(rounds, "durable", scenario.metric) > 0

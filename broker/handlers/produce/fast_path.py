@@ -2,7 +2,7 @@
 
 `begin` takes requests with acks=1 or all if `protocol.produce_bytes` can read them, all their topics are on this node,
 and the client may write to them. It leaves other requests to `produce.handle`, without side effects. All paths give
-the same responses, and a property test checks that. docs/PERFORMANCE.md has the measurements.
+the same responses, and a property test checks that.
 
 A batch that `Partition.append_plain` does not take is appended as in the general path. If any partition has an error,
 the message codec encodes the response.

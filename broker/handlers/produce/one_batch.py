@@ -2,7 +2,7 @@
 
 It needs no lists, and one object for the whole request. `begin` leaves all other requests to `fast_path.begin`. If
 anything happens while a request waits, `FastProduce` takes it over. A property test checks that all paths give the same
-responses. With it, `cores-single` of the benchmark suite serves 1.2 times as many requests.
+responses.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ import pytest
 from support.bench.wire_server import WireServer, keep, options_of, produce
 
 from laboratory.cluster_servers import ClusterServers
-from laboratory.failover import GAP_LIMIT_S, TOPIC, LeaderKiller, gaps_of_kills
+from laboratory.failover import GAP_LIMIT_S, LeaderKiller, gaps_of_kills
 from laboratory.servers import Server
 from millstream.broker.bench.cluster import BenchError, new_client
 from millstream.broker.bench.load import LoadResult, Second
@@ -135,8 +135,8 @@ def killer_of(wires: list[WireServer], events: list[str], kills: int, directory:
     servers = ClusterServers(
         directory, {}, lambda home, settings, place, _: NodeInThisProcess(next(nodes), events, home)
     )
-    create_topic(new_client(servers.bootstrap), TOPIC, partitions=1, replication_factor=3)
-    return LeaderKiller(servers, kills)
+    create_topic(new_client(servers.bootstrap), "failover", partitions=1, replication_factor=3)
+    return LeaderKiller(servers, "failover", kills=kills)
 
 
 def test_next_leader_is_killed_only_after_the_previous_one_is_in_sync(tmp_path: Path) -> None:

@@ -1,0 +1,224 @@
+"""The loads of the benchmark suite. Each takes a turn, checks the records, and returns figures or raises BenchError."""
+
+from __future__ import annotations
+
+import itertools
+import os
+import random
+import re
+import statistics
+import subprocess
+import time
+import uuid
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from typing import Any
+
+import confluent_kafka
+
+from laboratory.peer import java_command
+from laboratory.servers import UnderTest
+from laboratory.turn import Figures, Turn, require_all_records
+from millstream.broker.bench.cluster import BenchError, new_client, topic_offsets
+from millstream.broker.bench.events import make_event
+from millstream.broker.bench.load import Second
+from millstream.broker.bench.options import BenchOptions
+from millstream.broker.bench.payload import EVENTS_MAX
+from millstream.broker.bench.results import BenchResult, SilentObserver
+from millstream.broker.bench.run import prepare_topic, run_benchmark
+from millstream.broker.client.configs import Alterations, ResourceType, alter_configs
+from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.offsets import LATEST
+from millstream.protocol.records import Record
+
+# For loads that end after a number of records.
+COUNTED_LIMIT_S = 100.0
+READ_EVENTS = 2_000_000
+JAVA_RECORDS = 1_500_000
+COMPACTED_EVENTS, COMPACTED_KEYS = 500_000, 250_000
+# Lines of the payload file for three nodes have at least this size, and about 1 KB on average.
+_LARGE_EVENT_BYTES_MIN = 850
+_SEGMENT_MS = 600_000
+_POLL_INTERVAL_S = 0.05
+
+
+def produce(turn: Turn, **fields: Any) -> Figures:
+    """Run `millstream bench` with these options for a fixed time."""
+    return _produce(turn, Meter(turn.server), fields)
+
+
+def _produce(turn: Turn, meter: Meter, fields: dict[str, Any]) -> Figures:
+    result = _run(turn.options(**fields), meter)
+    assert result.verification is not None, "producers read their records back"
+    stored_bytes = turn.server.topic_bytes(turn.topic) / result.verification.read_back
+    return {
+        **_figures_of(result),
+        "records_per_cpu_s": meter.records_per_cpu_s(),
+        "stored_bytes_per_s": stored_bytes * result.throughput_msg_per_sec,
+    }
+
+
+def replicate(turn: Turn) -> Figures:
+    """Idempotent producers and consumers at the same time. The slower of the two counts."""
+    path = turn.directory / "large-events.jsonl"
+    path.write_bytes(b"\n".join(itertools.islice(_large_events(), 1000)))
+    topic = {"partitions": 16, "replication_factor": 3, "topic_configs": {"min.insync.replicas": "2"}}
+    headers = tuple(f"{name}={value.decode()}" for name, value in make_event(0)[2] if value)
+    writing = {"concurrency": 18, "in_flight": 5, "records_per_request": 16, "acks": -1, "idempotent": True}
+    _create_topic(turn.options(**topic))
+    producers, consumers = Meter(turn.server), Meter(turn.server)
+    consuming = turn.options(mode="consume", consumers=4, warmup_s=0.0, duration_s=COUNTED_LIMIT_S + turn.duration_s)
+    with ThreadPoolExecutor(1) as threads:
+        reading = threads.submit(run_benchmark, consuming, consumers, should_stop=lambda: producers.has_ended)
+        try:
+            figures = _produce(turn, producers, {**topic, **writing, "payload_file": str(path), "headers": headers})
+        finally:
+            producers.has_ended = True
+    if errors := reading.result().errors:
+        raise BenchError(f"consumers failed: {errors}")
+    began_ns, ended_ns = producers.seconds[0].ended_ns, producers.seconds[-1].ended_ns
+    meanwhile = [each.records / each.elapsed_s for each in consumers.seconds if began_ns <= each.ended_ns <= ended_ns]
+    return {**figures, "records_per_s": min(figures["records_per_s"], statistics.fmean(meanwhile))}
+
+
+def read(turn: Turn) -> Figures:
+    """Four consumers each read all events of a topic, from the page cache."""
+    counted = {"partitions": 4, "message_count": READ_EVENTS, "duration_s": COUNTED_LIMIT_S}
+    _run(turn.options(**counted, concurrency=4, records_per_request=500, payload_pattern="events"), SilentObserver())
+    os.sync()
+    result = _run(turn.options(**counted, mode="consume", consumers=4, fan_out=True), SilentObserver())
+    if result.total_messages < 4 * READ_EVENTS:
+        raise BenchError(f"only {result.total_messages:,} of {4 * READ_EVENTS:,} records were read")
+    return _figures_of(result)
+
+
+def produce_with_java(turn: Turn) -> Figures:
+    """Kafka's own kafka-producer-perf-test with its default settings. Its payload files have no keys or headers."""
+    values = {make_event(number)[1] for number in range(EVENTS_MAX)}
+    path = turn.directory / "events.jsonl"
+    path.write_bytes(b"\n".join(sorted(values)))
+    _create_topic(turn.options(partitions=8))
+    command = java_command("org.apache.kafka.tools.ProducerPerformance", "512m", turn.directory)
+    command += ["--bootstrap-server", turn.server.bootstrap, "--topic", turn.topic, "--payload-file", str(path)]
+    command += ["--num-records", str(JAVA_RECORDS), "--throughput", "-1"]
+    before_s = turn.server.cpu_s()
+    done = subprocess.run(command, capture_output=True, text=True, timeout=COUNTED_LIMIT_S)
+    cpu_s = turn.server.cpu_s() - before_s
+    summary = re.search(rf"^{JAVA_RECORDS} records sent, ([\d.]+) records/sec.* (\d+) ms 99th", done.stdout, re.M)
+    if done.returncode or summary is None:
+        raise BenchError(f"kafka-producer-perf-test failed:\n{done.stdout[-1000:]}{done.stderr[-1000:]}")
+    is_known = [record.value in values for record in _read_all(turn)]
+    if len(is_known) != JAVA_RECORDS or not all(is_known):
+        raise BenchError(f"{JAVA_RECORDS:,} records were sent, {len(is_known):,} stored, {sum(is_known):,} intact")
+    rates = {"records_per_s": float(summary[1]), "records_per_cpu_s": JAVA_RECORDS / cpu_s}
+    return {**rates, "p99_us": 1000 * float(summary[2])}
+
+
+def compact(turn: Turn) -> Figures:
+    """The CPU time of the broker from the change of `cleanup.policy` until the segment was replaced."""
+    _create_topic(turn.options(topic_configs={"segment.ms": str(_SEGMENT_MS)}))
+    latest = _write_updates(turn)
+    os.sync()
+    server = turn.server
+    bytes_before, before_s = server.topic_bytes(turn.topic), server.cpu_s()
+    with closing(new_client(server.bootstrap)) as client:
+        policy = Alterations(set={"cleanup.policy": "compact"})
+        alter_configs(client, ResourceType.TOPIC, turn.topic, policy, validate_only=False)
+    while not bytes_before // 10 < server.topic_bytes(turn.topic) < bytes_before:
+        time.sleep(_POLL_INTERVAL_S)
+    cpu_s = server.cpu_s() - before_s
+    if [(record.offset, record.key, record.value) for record in _read_all(turn)] != latest:
+        raise BenchError("the compacted topic does not consist of the latest record of each key")
+    return {"records_per_cpu_s": COMPACTED_EVENTS / cpu_s}
+
+
+def restart(turn: Turn) -> Figures:
+    turn.server.stop()
+    return {"start_s": turn.server.start()}
+
+
+def stay_idle(turn: Turn) -> Figures:
+    return {"resident_mb": turn.server.resident_mb()}
+
+
+class Meter(SilentObserver):
+    """The whole seconds of a load, and the CPU time of the broker at the end of each."""
+
+    def __init__(self, server: UnderTest) -> None:
+        self.seconds: list[Second] = []
+        self.has_ended = False
+        self._server = server
+        self._cpu_s: list[float] = []
+
+    def on_second(self, second: Second) -> None:
+        if second.elapsed_s > 0.5:
+            self.seconds.append(second)
+            self._cpu_s.append(self._server.cpu_s())
+
+    def on_verify(self, records: int) -> None:
+        self.has_ended = True
+
+    def records_per_cpu_s(self) -> float:
+        if len(self.seconds) < 2:
+            raise BenchError("the load ran for less than two seconds")
+        return sum(second.records for second in self.seconds[1:]) / (self._cpu_s[-1] - self._cpu_s[0])
+
+
+def _run(options: BenchOptions, observer: SilentObserver) -> BenchResult:
+    result = run_benchmark(options, observer)
+    if result.failed_messages or not result.total_messages:
+        raise BenchError(f"{result.total_messages:,} records were measured, and these failed: {result.errors}")
+    if options.mode != "consume":
+        require_all_records(result.verification)
+    return result
+
+
+def _figures_of(result: BenchResult) -> Figures:
+    return {
+        "records_per_s": result.throughput_msg_per_sec,
+        "p50_us": result.latency_us["p50"],
+        "p99_us": result.latency_us["p99"],
+        "generator_busy": result.generator_busy_share,
+    }
+
+
+def _create_topic(options: BenchOptions) -> None:
+    with closing(new_client(options.bootstrap_servers)) as client:
+        prepare_topic(client, options)
+
+
+def _large_events() -> Iterator[bytes]:
+    """JSON arrays of several events."""
+    values: list[bytes] = []
+    for number in itertools.count():
+        values.append(make_event(number)[1])
+        if sum(map(len, values)) >= _LARGE_EVENT_BYTES_MIN:
+            yield b"[%s]" % b", ".join(values)
+            values = []
+
+
+def _write_updates(turn: Turn) -> list[tuple[int, bytes, bytes]]:
+    """Write events with random keys to one segment. Returns offset, key and value of those that a compaction keeps."""
+    rng = random.Random(0)
+    keys = [str(uuid.UUID(int=rng.getrandbits(128), version=4)).encode() for _ in range(COMPACTED_KEYS)]
+    events = [make_event(number) for number in range(EVENTS_MAX)]
+    settings = {"acks": 1, "retries": 0, "batch.size": 16_384, "queue.buffering.max.messages": 0}
+    producer = confluent_kafka.Producer({"bootstrap.servers": turn.server.bootstrap, "log_level": 3, **settings})
+    latest = {}
+    for offset, key in enumerate(rng.choices(keys, k=COMPACTED_EVENTS)):
+        _, value, headers = events[offset % EVENTS_MAX]
+        producer.produce(turn.topic, value, key, headers=headers)
+        latest[key] = offset, key, value
+    producer.flush(COUNTED_LIMIT_S)
+    # A record from the future begins the next segment. The active one is never compacted.
+    producer.produce(turn.topic, b"", b"end", timestamp=time.time_ns() // 1_000_000 + 2 * _SEGMENT_MS)
+    producer.flush(COUNTED_LIMIT_S)
+    return [*sorted(latest.values()), (COMPACTED_EVENTS, b"end", b"")]
+
+
+def _read_all(turn: Turn) -> Iterator[Record]:
+    with closing(new_client(turn.server.bootstrap)) as client:
+        ends = {(turn.topic, index): end for index, end in topic_offsets(client, turn.topic, LATEST)[1].items()}
+        for _, records in consume(client, Progress(dict.fromkeys(ends, 0), ends)):
+            yield from records

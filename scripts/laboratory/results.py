@@ -1,0 +1,80 @@
+"""Results of the benchmark suite: ratios, their text, and the file docs/performance.json."""
+
+from __future__ import annotations
+
+import json
+import statistics
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from laboratory.noise import NOISY_CORES
+from laboratory.turn import Figures
+
+# The figures of each round, by side.
+Rounds = dict[str, list[Figures]]
+
+# The unit in which a metric is shown, and the factor to convert it.
+UNITS = {
+    "records_per_s": ("records/s", 1.0),
+    "records_per_cpu_s": ("records per CPU second", 1.0),
+    "stored_bytes_per_s": ("MB/s", 1e-6),
+    "p99_us": ("ms", 1e-3),
+    "start_s": ("s", 1.0),
+    "gap_s": ("s", 1.0),
+    "resident_mb": ("MB", 1.0),
+}
+
+
+def median(rounds: Rounds, side: str, metric: str) -> float:
+    return statistics.median(figures[metric] for figures in rounds[side])
+
+
+def ratios(rounds: Rounds, ours: str, theirs: str, metric: str) -> list[float]:
+    """How many times as good `ours` was, in each round. Empty if one of the sides was not measured."""
+    pairs = zip(rounds.get(ours, []), rounds.get(theirs, []), strict=False)
+    found = [our[metric] / their[metric] for our, their in pairs]
+    return found if metric.startswith("records_per") else [1 / ratio for ratio in found]
+
+
+def ratio_text(found: list[float]) -> str:
+    """The median and the range."""
+    return f"{_ratio(statistics.median(found))} ({_ratio(min(found))}–{_ratio(max(found))})" if found else ""
+
+
+def _ratio(value: float) -> str:
+    return f"{value:.2f}" if value < 10 else f"{value:.0f}"
+
+
+def value_text(value: float, metric: str) -> str:
+    """With three significant digits, and the unit."""
+    unit, factor = UNITS[metric]
+    return f"{float(f'{value * factor:.3g}'):,.10g} {unit}"
+
+
+def describe_turn(metric: str, figures: Figures) -> str:
+    text = value_text(figures[metric], metric)
+    if "records_per_cpu_s" in figures:
+        text += f", {1e6 / figures['records_per_cpu_s']:.2f} µs of CPU per record"
+    if figures["compiling_cores"]:
+        text += f", the JVM compiled with {figures['compiling_cores']:.2f} cores"
+    if figures["others_cores"] > NOISY_CORES:
+        text += f", other programs used {figures['others_cores']:.1f} cores"
+    return text
+
+
+def load(path: Path) -> dict[str, Any]:
+    stored: dict[str, Any] = json.loads(path.read_text()) if path.exists() else {"about": {}, "scenarios": {}}
+    return stored
+
+
+def save(path: Path, about: Mapping[str, Any], name: str, rounds: Rounds) -> None:
+    """Store the rounds of a scenario. Those of other scenarios stay only if `about` is the same as theirs."""
+    stored = load(path)
+    scenarios = stored["scenarios"] if stored.get("about") == about else {}
+    scenarios[name] = {
+        side: [{metric: float(f"{value:.5g}") for metric, value in figures.items()} for figures in turns]
+        for side, turns in rounds.items()
+    }
+    lines = ",\n".join(f"  {json.dumps(key)}: {json.dumps(entry)}" for key, entry in scenarios.items())
+    path.write_text(f'{{\n "about": {json.dumps(about)},\n "scenarios": {{\n{lines}\n }}\n}}\n')
