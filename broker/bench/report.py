@@ -124,26 +124,18 @@ def chart(
     x_label: str,
     y_label: str,
     x_is_log: bool = False,
-    y_is_log: bool = False,
-    marks: bool = False,
 ) -> str:
-    """One chart with all lines. `marks` adds a dot at each point, for lines with few points.
-
-    A linear y axis starts at 0. Points that are not positive are omitted from a logarithmic axis.
-    """
-    lines = [Line(line.label, [p for p in line.points if _fits(p, x_is_log, y_is_log)]) for line in lines]
+    """One chart with all lines. The y axis starts at 0. A logarithmic x axis omits points that are not positive."""
+    lines = [Line(line.label, [point for point in line.points if point[0] > 0 or not x_is_log]) for line in lines]
     points = [point for line in lines for point in line.points] or [(1.0, 1.0)]
     x_low, x_high = _range([x for x, _ in points], x_is_log)
     y_low, y_high = 0.0, _round_top(max(y for _, y in points))
-    if y_is_log:
-        y_low, y_high = _range([y for _, y in points], True)
 
     def place(point: Point) -> Point:
         x = math.log10(point[0]) if x_is_log else point[0]
-        y = math.log10(point[1]) if y_is_log else point[1]
         return (
             LEFT + (x - x_low) / (x_high - x_low) * (WIDTH - LEFT - RIGHT),
-            HEIGHT - BOTTOM - (y - y_low) / (y_high - y_low) * (HEIGHT - TOP - BOTTOM),
+            HEIGHT - BOTTOM - (point[1] - y_low) / (y_high - y_low) * (HEIGHT - TOP - BOTTOM),
         )
 
     parts = [
@@ -153,13 +145,11 @@ def chart(
         f'<text x="{(LEFT + WIDTH) / 2}" y="{HEIGHT - 6}" text-anchor="middle">{escape(x_label)}</text>',
         f'<text transform="translate(12 {HEIGHT / 2}) rotate(-90)" text-anchor="middle">{escape(y_label)}</text>',
     ]
-    parts += _grid_across(y_low, y_high, y_is_log) + _grid_down(x_low, x_high, x_is_log)
+    parts += _grid_across(y_low, y_high) + _grid_down(x_low, x_high, x_is_log)
     for number, line in enumerate(lines):
         colour = COLOURS[number % len(COLOURS)]
         path = " ".join(f"{x:.1f},{y:.1f}" for x, y in map(place, line.points))
         parts.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="1.8"/>')
-        if marks:
-            parts += [f'<circle cx="{x:.1f}" cy="{y:.1f}" r="3" fill="{colour}"/>' for x, y in map(place, line.points)]
         legend_x = LEFT + LEGEND_STEP * number
         parts.append(f'<rect x="{legend_x}" y="{LEGEND_Y}" width="10" height="10" fill="{colour}"/>')
         parts.append(f'<text x="{legend_x + 14}" y="{LEGEND_Y + 9}">{escape(line.label)}</text>')
@@ -180,10 +170,6 @@ def _round_top(highest: float) -> float:
     return next(round_step for round_step in _ROUND_STEPS if round_step * unit >= step * _ALMOST) * unit * _TICKS
 
 
-def _fits(point: Point, x_is_log: bool, y_is_log: bool) -> bool:
-    return (point[0] > 0 or not x_is_log) and (point[1] > 0 or not y_is_log)
-
-
 def _ticks(low: float, high: float, is_log: bool) -> list[float]:
     """Values of the grid lines; on a logarithmic axis, the exponents of the powers of ten."""
     steps = round(high - low) if is_log else _TICKS
@@ -194,12 +180,12 @@ def _text_at(value: float, is_log: bool) -> str:
     return number_text(10**value if is_log else value)
 
 
-def _grid_across(low: float, high: float, is_log: bool) -> list[str]:
+def _grid_across(low: float, high: float) -> list[str]:
     parts = []
-    for value in _ticks(low, high, is_log):
+    for value in _ticks(low, high, is_log=False):
         y = HEIGHT - BOTTOM - (value - low) / (high - low) * (HEIGHT - TOP - BOTTOM)
         parts.append(f'<line x1="{LEFT}" x2="{WIDTH - RIGHT}" y1="{y:.1f}" y2="{y:.1f}" stroke="#adb5bd44"/>')
-        parts.append(f'<text x="{LEFT - 6}" y="{y + 4:.1f}" text-anchor="end">{_text_at(value, is_log)}</text>')
+        parts.append(f'<text x="{LEFT - 6}" y="{y + 4:.1f}" text-anchor="end">{number_text(value)}</text>')
     return parts
 
 
