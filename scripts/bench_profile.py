@@ -4,7 +4,7 @@ Run it as `scripts/bench profile`. It needs py-spy (pip install py-spy).
 
 The total comes from the CPU clocks of the broker's threads. The time of the event loop's thread is divided in
 proportion to py-spy's samples. A sample counts for the innermost package on the stack, so a system call counts for the
-package that makes it. The time of uvloop itself is in the last stage.
+package that makes it. So does a compiled parser. The time of uvloop itself is in the last stage.
 """
 
 from __future__ import annotations
@@ -41,7 +41,8 @@ _WIDE: dict[str, Any] = {"partitions": 16, "partitions_per_request": 16}
 _FILL: dict[str, Any] = {"concurrency": 4, "records_per_request": 100, "message_count": 1_000_000, "duration_s": 300.0}
 # Enough records to read during the whole sampling.
 _FETCH: dict[str, Any] = {"mode": "consume", "consumers": 16, "fan_out": True, "fetch_bytes_max": 65_536}
-_FETCH |= {"concurrency": BenchOptions.concurrency}  # consume mode does not accept another value
+# Consume mode does not accept other values.
+_FETCH |= {"concurrency": BenchOptions.concurrency, "payload_pattern": BenchOptions.payload_pattern}
 # The measured loads, and their titles.
 WORK = {
     "produce": "produce with one event, 128 connections, acks=1",
