@@ -26,8 +26,8 @@ _NULLS = ("", "~", "null", "Null", "NULL")
 _TEXT_TAG = "tag:yaml.org,2002:str"
 _LINE_BREAK = re.compile(r"\r\n|\r|\n")
 _CONTROL_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ufffe\uffff]")
-# Web pages and word processors indent with these.
-_OTHER_SPACE = re.compile("[\xa0\u2000-\u200b\u202f\u3000\ufeff]")
+# Web pages and word processors have other spaces. Here they indent a line, or follow its dash or its key.
+_OTHER_SPACE = re.compile(r"(?:- *)?(?:[\w.][\w.-]*+: *)?([\xa0\u2000-\u200b\u202f\u3000\ufeff])")
 # Python's parser does not refuse surrogates and numbers above U+10FFFF in a text with quotation marks.
 _NO_CHARACTER = re.compile(r'"[^"]*?\\(?:(?:u|U0000)[dD][89a-fA-F]|U(?!000|0010)[0-9a-fA-F]{8})')
 _TOO_DEEP = f"the file is nested more than {DEPTH_MAX} levels deep"
@@ -129,7 +129,7 @@ def _read_lines(path: str) -> list[str]:
         if _CONTROL_CHARACTER.search(line):
             raise SetupError(Place(path, number), "the line has a control character: save the file as UTF-8 text")
         if found := _OTHER_SPACE.match(line.lstrip(" ")):
-            raise SetupError(Place(path, number), f"the line is indented with U+{ord(found[0]):04X}: use plain spaces")
+            raise SetupError(Place(path, number), f"the line has the space U+{ord(found[1]):04X}: use plain spaces")
         if _NO_CHARACTER.search(line):
             raise SetupError(Place(path, number), "an escape in this line is not a character of Unicode")
     return lines
@@ -144,6 +144,8 @@ def _syntax_error(path: str, lines: list[str], error: Any) -> SetupError:
         return SetupError(place, _TOO_DEEP)
     if lines[index].lstrip(" ").startswith("\t"):
         return SetupError(place, "the line is indented with a tab: YAML needs spaces")
+    if lines[index].startswith("```"):
+        return SetupError(place, "this line belongs to Markdown: remove it")
     # Python's parser quotes the character that it has found.
     problem = re.sub(r",? but (found|got) .*| '.+' (?=that)|(?<=character) '.+'", " ", error.problem).strip()
     if "${" in lines[index]:

@@ -119,6 +119,8 @@ MISTAKES = [
     ("topics:\n  a:\ntopics:\n  b:\n", 3, "given twice"),
     ("topics:\n\ta:\n", 2, "tab"),
     ("topics:\n\xa0\xa0a:\n", 2, "U+00A0"),
+    ("topics:\n  a:\n    partitions:\xa03\n", 3, "U+00A0"),
+    ("```yaml\ntopics:\n  a:\n```\n", 1, "Markdown"),
     ("topics:\n  a: {partitions: 1\n  b:\n", 2, "brackets"),
     ('topics:\n  "a:\n  b:\n', 2, "quotation marks"),
     ("topics:\n    a:\n  b:\n", 3, "indentation"),
