@@ -89,7 +89,7 @@ def _send(
         for result in response.responses[0].partition_responses:
             index = result.index
             if result.error_code in _OTHER_SEQUENCE:
-                count = counts_of_leaders(client, topic, [index])[index].get(producer_id, 0)
+                count = counts_of_leaders(client, topic, [index])[index].get(producer_id, counts[index])
                 if count == counts[index]:
                     raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, f"{topic}-{index} refuses sequence {count}")
                 counts[index] = count

@@ -85,15 +85,19 @@ class FirstRecords:
         wanted = {index: len(each) for index, each in records.by_partition.items()}
         counts = counts_of_leaders(client, name, used)
         starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
-        if any(ends.get(index, 0) < count for index, count in wanted.items()):
-            # Leaders forget a producer after a day. Its batches are still in the log.
-            for index in [index for index in used if producer_id not in counts[index]]:
-                end = min(ends[index], wanted.get(index, 1))
-                counts[index] |= counts_in_log(client, (name, index), starts[index], end)
+        # Leaders forget a producer after a day, but its batches are still in the log. The log is only read if records
+        # are certainly missing, and to its end only if it began with ours.
+        is_short = any(ends.get(index, 0) < count for index, count in wanted.items())
+        unread = {index: starts[index] for index in used if is_short and producer_id not in counts[index]}
+        for index in unread:
+            unread[index] = max(starts[index], min(ends[index], wanted.get(index, 1)))
+            counts[index] |= counts_in_log(client, (name, index), starts[index], unread[index])
         producer_ids = {each for found in counts.values() for each in found}
         if producer_id not in producer_ids:
             _explain(plan, topic.name, topic.records, max(map(_record_count, producer_ids), default=0), ends)
             return None
+        for index, start in unread.items():
+            counts[index] |= counts_in_log(client, (name, index), start, ends[index])
         written = {}
         for index, count in wanted.items():
             known, end = counts.get(index, {}).get(producer_id), ends.get(index, 0)

@@ -165,13 +165,19 @@ def run_in_the_middle(broker, topic):
     Path("s.yaml").write_text(setup_text(topic))
     command = [sys.executable, "-m", "millstream", "apply", "s.yaml", "-b", broker.bootstrap, "--timeout", str(WAIT_S)]
     set_quota(broker, 1)
-    with closing(Client(bootstrap_of(broker))) as client, subprocess.Popen(command) as process:
+    before = record_count(broker, topic)
+    with subprocess.Popen(command) as process:
         try:
-            wait_until(lambda: client.metadata([topic]).topics[0].partitions)
-            wait_until(lambda: any(end_offsets(client, [(topic, 0), (topic, 1)]).values()))
+            wait_until(lambda: record_count(broker, topic) > before)
             yield process
         finally:
             process.kill()
+
+
+def record_count(broker, topic):
+    with closing(Client(bootstrap_of(broker))) as client:
+        [found] = client.metadata([topic]).topics
+        return sum(end_offsets(client, [(topic, each.partition_index) for each in found.partitions]).values())
 
 
 def set_quota(broker, rate):
@@ -183,7 +189,7 @@ def kill_a_run(broker, topic):
     with run_in_the_middle(broker, topic) as process:
         assert process.poll() is None
     set_quota(broker, None)
-    assert len(lines(broker, topic)) < len(LINES)
+    assert not set(LINES) <= set(lines(broker, topic))
 
 
 def forget_producers(broker, topic):
@@ -194,11 +200,16 @@ def forget_producers(broker, topic):
     assert run([*command, "--delete", "producer.id.expiration.ms"]) == 0
 
 
-def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
-    kill_a_run(broker, topic)
+def write_others(broker, topic, *options):
     others = [f"other{number}:x" for number in range(400)]
     Path("others.txt").write_text("\n".join(others))
-    assert run(["produce", topic, "-f", "others.txt", "-K", ":", "-b", broker.bootstrap]) == 0
+    assert run(["produce", topic, "-f", "others.txt", "-K", ":", "-b", broker.bootstrap, *options]) == 0
+    return others
+
+
+def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
+    kill_a_run(broker, topic)
+    others = write_others(broker, topic)
 
     assert "the last" in apply(broker, setup_text(topic), "--dry-run", code=3).out
     apply(broker, setup_text(topic))
@@ -209,13 +220,15 @@ def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
 def test_killed_run_is_completed_after_the_broker_has_forgotten_it(apply, start_broker, topic):
     broker = start_broker({"log.retention.check.interval.ms": "100"})
     kill_a_run(broker, topic)
+    others = write_others(broker, topic, "--partition", "0")
+    kill_a_run(broker, topic)
 
     forget_producers(broker, topic)
     apply(broker, setup_text(topic))
     forget_producers(broker, topic)
 
     assert apply(broker, setup_text(topic)).out == ""
-    assert lines(broker, topic) == sorted(LINES)
+    assert lines(broker, topic) == sorted(LINES + others)
 
 
 def test_killed_run_is_named_if_the_file_has_changed_since(apply, broker, topic):
