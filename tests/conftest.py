@@ -71,7 +71,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     here = Path(__file__).parent
     for item in items:
         folder = item.path.relative_to(here).parts[0]
-        if folder in EXHAUSTIVE_FOLDERS or item.get_closest_marker("toolchain"):
+        if folder in EXHAUSTIVE_FOLDERS or item.get_closest_marker("toolchain") or item.get_closest_marker("timing"):
             item.add_marker(pytest.mark.exhaustive)
         if (
             folder in SLOW_FOLDERS

@@ -23,8 +23,8 @@ def values(broker: BrokerProcess) -> list[bytes | None]:
 
 
 def test_records_written_with_flush_os_survive_a_later_replay_of_the_journal(start_broker: StartBroker) -> None:
-    """Before the fix, the journal still contained the entry that had emptied the partition. Replaying it deleted the
-    records that had been acknowledged with flush=os."""
+    """An entry that emptied the partition must not stay in the journal. Its replay would delete the records that were
+    acknowledged with flush=os."""
     broker = start_broker()
     with RawClient(broker.bootstrap) as client:
         creatable = CreatableTopic(name="orders", num_partitions=1, replication_factor=1)

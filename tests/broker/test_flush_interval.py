@@ -39,8 +39,7 @@ class Interval:
 
 
 def test_interval_in_messages_counts_records_not_writes() -> None:
-    """One write may contain thousands of records. Before the fix, log.flush.interval.messages=100 meant a hundred
-    writes."""
+    """One write may contain thousands of records."""
 
     async def scenario() -> None:
         interval = Interval(interval_messages=100)

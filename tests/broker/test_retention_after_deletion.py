@@ -16,8 +16,7 @@ from millstream.wal import Journal
 
 
 def test_retention_creates_no_segment_when_the_topic_was_deleted_and_created_again() -> None:
-    """Before the fix, retention created a segment of the old log in the new log's directory. After a restart, the new
-    log was offline because of it."""
+    """A segment of the old log in the new log's directory would keep the new log offline after a restart."""
     with data_node() as node:
         old = node.create("orders")
         node.begin(produce.handle, produce_request("orders", batch(b"x", timestamp=NOW_MS), acks=1), version=8)

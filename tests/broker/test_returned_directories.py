@@ -30,7 +30,7 @@ def values(broker: BrokerProcess) -> list[bytes | None]:
 
 @pytest.mark.parametrize("end", [BrokerProcess.stop, BrokerProcess.kill], ids=["stopped", "killed"])
 def test_directory_that_was_put_back_keeps_its_records(start_broker: StartBroker, end: Callable[..., object]) -> None:
-    """Before the fix, the next start emptied it. It replayed the entry that had begun the other directory."""
+    """The journal still has the entry that began the other directory. Its replay must not empty this one."""
     broker = start_broker()
     with RawClient(broker.bootstrap) as client:
         creatable = CreatableTopic(name="orders", num_partitions=1, replication_factor=1)

@@ -156,7 +156,7 @@ def lose_last_in_sync(cluster: ClusterProcess) -> Path:
 
 @pytest.mark.exhaustive
 def test_partition_waits_until_the_files_of_its_last_in_sync_replica_are_back(cluster: ClusterProcess) -> None:
-    """Before the fix, the victim led with an empty log, and the other replica deleted its record, too."""
+    """If the victim led with an empty log, the other replica would delete its record, too."""
     kept = lose_last_in_sync(cluster)
     victim = cluster.nodes[VICTIM]
     for _ in range(2):  # the second start finds the same as the first

@@ -80,7 +80,14 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeasuredNode]:
 
 
 @pytest.mark.parametrize("path", PATHS)
-def test_page_takes_little_processor_time_and_few_bytes(node: MeasuredNode, path: str) -> None:
+def test_page_has_few_bytes(node: MeasuredNode, path: str) -> None:
+    with urllib.request.urlopen(node.admin_url + path) as response:
+        assert 0 < len(response.read()) < PAGE_BYTES_MAX
+
+
+@pytest.mark.timing
+@pytest.mark.parametrize("path", PATHS)
+def test_page_takes_little_processor_time(node: MeasuredNode, path: str) -> None:
     times_s = []
     for _ in range(ATTEMPTS):
         begun_s = node.process_time_s()
@@ -89,5 +96,4 @@ def test_page_takes_little_processor_time_and_few_bytes(node: MeasuredNode, path
         times_s.append(quiet_s(node.process_time_s() - begun_s))
 
     print(f"{path}: {min(times_s) * 1000:.0f} ms, {size:,} bytes")
-    assert size < PAGE_BYTES_MAX
     assert min(times_s) < PAGE_S_MAX

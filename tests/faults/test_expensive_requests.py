@@ -1,7 +1,7 @@
 """No request blocks the event loop for long, whatever it contains.
 
-Every API gets requests with 25,000 elements, on a node with 2,000 topics. The tests measure the CPU time of the longest
-event-loop iteration and take the best of a few attempts, so that other load on the machine has little effect.
+Every API gets requests with 25,000 elements, on a node with 2,000 topics. The tests with the mark `timing` measure the
+CPU time of the longest event-loop iteration, and take the best of a few attempts.
 """
 
 from __future__ import annotations
@@ -56,6 +56,8 @@ OFFSETS_PER_GROUP = 800
 CLIENTS = 400
 ATTEMPTS = 3
 
+each_api = pytest.mark.parametrize("api", [pytest.param(api, id=api.key.name) for api in APIS.values()])
+
 
 @pytest.fixture(scope="module", autouse=True)
 def _without_garbage_collector() -> Iterator[None]:
@@ -71,7 +73,17 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeasuredNode]:
         yield node
 
 
-@pytest.mark.parametrize("api", [pytest.param(api, id=api.key.name) for api in APIS.values()])
+@each_api
+def test_request_with_many_elements_is_answered(node: MeasuredNode, api: Api) -> None:
+    with RawClient(node.bootstrap) as client:
+        for shape in shapes(ELEMENTS, list(node.topics), list(node.topics.values())):
+            request = expensive_request(api.request, api.max_version, shape)
+
+            assert client.call(request, version=api.max_version) is not None, shape.names[0]
+
+
+@each_api
+@pytest.mark.timing
 def test_event_loop_serves_others_during_any_request(node: MeasuredNode, api: Api) -> None:
     version = api.max_version
     for shape in shapes(ELEMENTS, list(node.topics), list(node.topics.values())):
@@ -82,6 +94,7 @@ def test_event_loop_serves_others_during_any_request(node: MeasuredNode, api: Ap
         assert any(longest_s < ITERATION_S_MAX for longest_s in iterations_s), shape.names[0]
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_a_large_batch_is_converted_for_an_old_consumer(node: MeasuredNode) -> None:
     topic = next(iter(node.topics))
     fetch = FetchRequest(
@@ -95,6 +108,7 @@ def test_event_loop_serves_others_while_a_large_batch_is_converted_for_an_old_co
     assert min(iterations_s) < ITERATION_S_MAX
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_a_large_consumer_group_is_assigned_and_described(node: MeasuredNode) -> None:
     def join(group_id: str, member: int) -> bytes:
         request = ConsumerGroupHeartbeatRequest(
@@ -120,6 +134,7 @@ def test_event_loop_serves_others_while_a_large_consumer_group_is_assigned_and_d
     assert any(longest_s < ITERATION_S_MAX for longest_s in descriptions_s)
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_many_clients_connect_at_the_same_moment(node: MeasuredNode) -> None:
     first_request = ApiVersionsRequest(client_software_name="client", client_software_version="1")
     with ExitStack() as connections:
@@ -132,6 +147,7 @@ def test_event_loop_serves_others_while_many_clients_connect_at_the_same_moment(
         assert any(longest_s < ITERATION_S_MAX for longest_s in iterations_s)
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_many_members_join_a_group_at_the_same_moment(node: MeasuredNode) -> None:
     def join(group_id: str, member: int) -> tuple[ConsumerGroupHeartbeatRequest, int]:
         request = ConsumerGroupHeartbeatRequest(
@@ -170,12 +186,14 @@ def node_with_groups(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Measu
         yield node
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_metrics_are_scraped(node_with_groups: MeasuredNode) -> None:
     iterations_s = (node_with_groups.longest_iteration_of_scrape_s() for _ in range(2 * ATTEMPTS))
 
     assert any(longest_s < SCRAPE_ITERATION_S_MAX for longest_s in iterations_s)
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_pages_of_the_console_are_loaded(node_with_groups: MeasuredNode) -> None:
     for path in ("/", "/topics?sort=size", "/topics/topic-0", "/groups", "/groups/group-0"):
         iterations_s = (node_with_groups.longest_iteration_of_page_s(path) for _ in range(2 * ATTEMPTS))
@@ -183,6 +201,7 @@ def test_event_loop_serves_others_while_pages_of_the_console_are_loaded(node_wit
         assert any(longest_s < PAGE_ITERATION_S_MAX for longest_s in iterations_s), path
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_many_topics_are_deleted(tmp_path: Path) -> None:
     """On a node of its own, because the other tests need their topics, and may run later."""
     with measured_node(tmp_path, topics=TOPICS // 2) as node:
@@ -224,6 +243,7 @@ def test_event_loop_does_not_wait_for_the_disk_when_many_new_partitions_get_thei
         assert not written & disk.synced[node.thread_name]
 
 
+@pytest.mark.timing
 def test_event_loop_serves_others_while_the_largest_topic_is_created() -> None:
     loop = MeasuredLoop()
     topics = [NewTopic(f"large-{i}", PARTITIONS_PER_REQUEST_MAX, replication_factor=1) for i in range(ATTEMPTS)]

@@ -75,7 +75,7 @@ def test_other_users_can_neither_read_nor_end_a_session() -> None:
 
 
 def test_session_cannot_grow_without_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Before the fix, it grew with each request, also by partitions that do not exist."""
+    """Each request can add partitions, also ones that do not exist."""
     monkeypatch.setattr(fetch_sessions, "PARTITIONS_MAX", PARTITIONS_FREE + 10)
     cache = sessions()
     opened(cache, request(0), VERSION, 0)

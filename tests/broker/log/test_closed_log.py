@@ -126,7 +126,7 @@ def test_compaction_ends_without_failure_when_the_log_was_deleted(caplog: pytest
 
 
 def test_new_topic_starts_empty_when_an_earlier_deletion_failed() -> None:
-    """The new log used to continue after the old records, although it started at offset 0."""
+    """The new log starts at offset 0, and must not continue after the old records."""
     on_disk = LogOnDisk()
     on_disk.append(batch(b"old"))
     on_disk.disk.fail("rename", errno.EIO, path_part=f"{TOPIC}-0")

@@ -77,7 +77,7 @@ def test_compaction_keeps_the_latest_value_of_each_key_at_its_offset() -> None:
 
 
 def test_compaction_is_repeated_when_the_disk_has_space_again(caplog: pytest.LogCaptureFixture) -> None:
-    """Before the fix, the log grew until the next start, and the incomplete copy stayed on the full disk."""
+    """The incomplete segment must not stay on the full disk, and the log must not grow until the next start."""
     on_disk = compactible()
     fill(on_disk, keys=5, rounds=10)
     on_disk.logs.checkpoint(0)

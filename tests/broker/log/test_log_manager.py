@@ -73,7 +73,7 @@ def test_files_of_a_deleted_log_are_removed_after_the_delay() -> None:
 
 
 def test_deleted_logs_are_removed_although_one_of_them_cannot_be(caplog: pytest.LogCaptureFixture) -> None:
-    """Before the fix, the others took disk space until the next start, too."""
+    """Otherwise the others would take disk space until the next start, too."""
     on_disk = LogOnDisk()
     for index in range(3):
         on_disk.logs.delete(on_disk.logs.get_or_create(TOPIC, TOPIC_ID, index), NOW_MS)
@@ -251,7 +251,7 @@ def test_former_strays_are_kept_when_the_same_replica_is_set_aside_again() -> No
 
 
 def test_directory_is_set_aside_when_it_appears_while_the_node_runs() -> None:
-    """Before the fix, it was deleted."""
+    """An operator may have put it there, so it is not deleted."""
     on_disk = LogOnDisk()
     on_disk.append(batch(b"a"))
     other = f"{DIRECTORY}/{TOPIC}-1"

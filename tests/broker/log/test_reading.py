@@ -80,7 +80,7 @@ def test_read_without_space_for_a_batch_is_repeated_without_an_index_lookup() ->
 
 
 def test_several_readers_of_the_same_records_need_no_index_lookup() -> None:
-    """All followers of a partition fetch the same records. Only the first one used to avoid the index lookup."""
+    """All followers of a partition fetch the same records. None of them needs a lookup in the index."""
     on_disk = filled(30)
     first = on_disk.log.read(0, max_bytes=500, max_offset=30)
     reads = [on_disk.log.read(first.end_offset, max_bytes=500, max_offset=30) for _ in range(3)]

@@ -44,8 +44,7 @@ def test_proposal_has_the_broker_epoch_that_fetched() -> None:
 
 
 def test_follower_is_not_proposed_when_it_does_not_fetch() -> None:
-    """Its last known end offset is outdated. Before the fix, it rejoined at once, and acks=all requests waited for it
-    in vain."""
+    """Its last known end offset is outdated. If it rejoined, acks=all requests would wait for it in vain."""
     with asyncio.Runner() as runner:
         role = leader((NODE_ID, FOLLOWER), runner.get_loop())
         lag_ms = role._host.lag_time_max_ms
@@ -106,7 +105,7 @@ def test_high_watermark_waits_for_a_proposed_replica_that_fell_behind() -> None:
 
 
 def test_single_replica_accepts_writes_while_another_one_is_added() -> None:
-    """Before the fix, min.insync.replicas=2 stopped the partition until it was copied to the other node."""
+    """min.insync.replicas=2 must not stop the partition until the other node has caught up."""
     with asyncio.Runner() as runner:
         role = leader((NODE_ID,), runner.get_loop())
         role._log.update_config(LogConfig(min_insync_replicas=2))

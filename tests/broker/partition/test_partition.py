@@ -72,7 +72,7 @@ def run(scenario: Callable[[Bench], Awaitable[None]], config: LogConfig | None =
 
 
 def test_append_succeeds_when_the_disk_has_space_for_a_new_segment_again() -> None:
-    """Before the fix, the partition refused all records until a restart, because no later write cleared the error."""
+    """No later write clears the error, so the partition must not wait for one."""
 
     async def scenario(bench: Bench) -> None:
         await bench.produce(bytes(1200))
@@ -87,7 +87,7 @@ def test_append_succeeds_when_the_disk_has_space_for_a_new_segment_again() -> No
 
 
 def test_follower_continues_when_the_disk_has_space_for_a_new_segment_again() -> None:
-    """Before the fix, the follower stayed out of the in-sync set until a restart."""
+    """Otherwise the follower would stay out of the in-sync set until a restart."""
 
     async def scenario(bench: Bench) -> None:
         leader = LogOnDisk(SMALL_SEGMENTS)
@@ -112,8 +112,8 @@ def test_follower_continues_when_the_disk_has_space_for_a_new_segment_again() ->
 
 
 def test_high_watermark_waits_for_a_proposed_replica_after_the_leader_resumed() -> None:
-    """Before the fix, a leader that resigned briefly forgot its proposal, which the controller had just accepted. It
-    then committed records that an in-sync replica did not have, and that replica could be elected."""
+    """The controller may have accepted the proposal while the leader had resigned. A leader that forgets it commits
+    records that an in-sync replica does not have, and that replica can be elected."""
 
     async def scenario(bench: Bench) -> None:
         alone_of_two = PartitionImage(0, replicas=(1, 2), isr=(1,), leader=1, leader_epoch=1, partition_epoch=1)
@@ -129,8 +129,7 @@ def test_high_watermark_waits_for_a_proposed_replica_after_the_leader_resumed() 
 
 
 def test_second_deletion_waits_until_the_log_start_is_durable() -> None:
-    """Before the fix, a second request was acknowledged at once, because the start had already moved. A crash then
-    restored the records."""
+    """The start has already moved in memory when the second request comes. A crash would still restore the records."""
 
     async def scenario(bench: Bench) -> None:
         await bench.produce(b"x")
@@ -176,7 +175,7 @@ def test_deletion_fails_when_the_journal_failed() -> None:
 
 
 def test_waiting_deletion_fails_when_the_topic_is_deleted() -> None:
-    """Before the fix, such a request waited forever if the journal failed afterwards."""
+    """Otherwise the request would wait for ever if the journal failed afterwards."""
 
     async def scenario(bench: Bench) -> None:
         await bench.produce(b"x")

@@ -122,8 +122,7 @@ def test_deleted_topic_is_not_found() -> None:
 
 
 def test_partition_is_offline_when_its_epoch_file_cannot_be_opened() -> None:
-    """Before the fix, the error was reported as a failure of the metadata log, and the node acknowledged
-    nothing more."""
+    """The error concerns one partition. As a failure of the metadata log, it would stop all writes of the node."""
     with data_node() as node:
         node.disk.fail("open", errno.EIO, path_part="broken-0/leader-epoch", times=-1)
         node.metadata.run(node.metadata.controller.auto_create_topic("broken"))
@@ -135,7 +134,7 @@ def test_partition_is_offline_when_its_epoch_file_cannot_be_opened() -> None:
 
 
 def test_partition_is_opened_when_the_disk_has_space_again(caplog: pytest.LogCaptureFixture) -> None:
-    """Before the fix, it stayed offline until a restart."""
+    """It needs no restart."""
     with data_node() as node:
         node.disk.fail("write", errno.ENOSPC, path_part="logs/orders-0", times=-1)
         node.metadata.run(node.metadata.controller.auto_create_topic("orders"))
@@ -205,7 +204,7 @@ def test_offline_partition_is_opened_later_although_the_others_of_its_topic_were
 
 @pytest.mark.parametrize("is_deleted", [True, False])
 def test_journal_does_not_wait_for_an_offline_replica_that_was_deleted_or_moved(is_deleted: bool) -> None:
-    """Before the fix, it grew until the next start, and the node reported an offline replica."""
+    """Otherwise the journal would grow until the next start, and the node would report an offline replica."""
     on_disk = LogOnDisk()
     on_disk.append(batch(b"a"))
     on_disk.logs.checkpoint(0)
@@ -231,7 +230,7 @@ def test_journal_does_not_wait_for_an_offline_replica_that_was_deleted_or_moved(
 
 
 def test_nothing_is_kept_of_deleted_topics():
-    """Before the fix, a node remembered each of their partitions until its next start."""
+    """Otherwise a node would need more memory with each topic that it ever had."""
     with data_node() as node:
         for _ in range(3):
             topic_id = node.create("orders").topic_id
@@ -326,8 +325,7 @@ def created_again(old: Partition) -> tuple[MetadataRecord, ...]:
 
 
 def test_new_topic_has_no_records_of_a_deleted_topic_with_the_same_name(caplog: pytest.LogCaptureFixture) -> None:
-    """Before the fix, they were written into the new topic's directory at the end of the iteration, and the new topic's
-    own records became unreadable."""
+    """Appended records are written at the end of the iteration. By then, the directory belongs to the new topic."""
     with data_node() as node:
         old = node.create("orders")
         old.append(batch(b"old"), now_ms=NOW_MS)
@@ -346,7 +344,7 @@ def test_new_topic_has_no_records_of_a_deleted_topic_with_the_same_name(caplog: 
 
 
 def test_no_storage_error_is_logged_when_a_topic_is_deleted_during_a_write(caplog: pytest.LogCaptureFixture) -> None:
-    """Before the fix, the log said "refuses writes ... No such file ... restart this node"."""
+    """A missing file is expected here, so the log must not ask for a restart."""
     with data_node() as node:
         old = node.create("orders")
         old.append(batch(b"old"), now_ms=NOW_MS)

@@ -40,7 +40,7 @@ def test_new_sessions_are_refused_at_the_limit(sessions: ShareSessions) -> None:
 def test_clients_cannot_name_any_number_of_partitions(
     sessions: ShareSessions, ended: list[ShareSession], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before the fix, a session grew with each request, also by partitions that do not exist."""
+    """Each request can add partitions to a session, also ones that do not exist."""
     monkeypatch.setattr(share_sessions, "PARTITIONS_MAX", PARTITIONS_FREE + 10)
     many = [(b"unknown-topic-id", index) for index in range(PARTITIONS_FREE)]
     large = sessions.begin("workers", "a", many, connection())

@@ -32,8 +32,7 @@ def fetch(share_partition: SharePartition) -> list[Acquired]:
 
 
 def test_late_acceptance_is_refused_when_the_state_may_have_been_loaded_again(world: LeaderWorld) -> None:
-    """An isolated leader may return at the same leader epoch. Before the fix, one member got a success for records that
-    another member got, too."""
+    """An isolated leader may return at the same leader epoch. Another member may have got the records meanwhile."""
     assert world.initialize() is ErrorCode.NONE
     partition = world.lead()
     world.append(partition)
@@ -54,8 +53,8 @@ def test_late_acceptance_is_refused_when_the_state_may_have_been_loaded_again(wo
 
 
 def test_new_group_begins_at_the_end_of_all_partitions_at_the_same_time(world: LeaderWorld) -> None:
-    """Before the fix, each partition waited until the start of the previous one was stored. Records that were written
-    in the meantime were skipped."""
+    """If each partition waited until the start of the previous one was stored, it would skip the records that were
+    written in the meantime."""
     partitions = [world.lead(index) for index in (0, 1)]
     world.run(world.client.initialize(GROUP, {(TOPIC_ID, 0): -1, (TOPIC_ID, 1): -1}, 1))
     world.partition.hold()
@@ -90,8 +89,7 @@ def test_all_share_partitions_are_loaded_when_their_request_is_cancelled_between
 
 
 def test_share_partition_is_closed_when_its_state_was_replaced(world: LeaderWorld) -> None:
-    """Before the fix, a new member got nothing after the offsets of its group were reset, if a suspended member still
-    had a session."""
+    """A suspended member may still have a session when the offsets are reset. New members must get records then."""
     partition = world.lead()
     world.append(partition)
     assert world.initialize(start_offset=-1) is ErrorCode.NONE
