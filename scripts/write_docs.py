@@ -310,6 +310,7 @@ They protect the memory of a node and its other clients. Kafka allows more:
 | 10,000 tagged fields | each struct |
 | 10,000 new partitions, or changes of ACLs | a request |
 | 1,000 protocols, with 2 MiB of metadata | a member of a classic group |
+| 200,000 groups (`max.groups`) | a broker |
 | 64 KB | a token of OAUTHBEARER |
 
 ## APIs that are not served

@@ -32,6 +32,13 @@ class GroupSettings:
     group_max_session_timeout_ms: int = integer(
         1800000, "The longest session timeout that a group member may request.", minimum=1
     )
+    max_groups: int = integer(
+        200000,
+        "How many groups of all types a broker coordinates, with members or without. A new one is refused with "
+        "POLICY_VIOLATION. If clients use a new group for each start, lower offsets.retention.minutes.",
+        unit="groups",
+        minimum=1,
+    )
     group_max_size: int = integer(
         INT_MAX,
         "The maximum number of members of a group. Further members get GROUP_MAX_SIZE_REACHED.",

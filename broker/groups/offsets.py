@@ -57,6 +57,7 @@ class GroupOffsets:
 
         def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
             _check_commit(shard.groups.get(request.group_id), request, context.api_version, decision)
+            shard.check_space_for(request.group_id)
             if isinstance(request, TxnOffsetCommitRequest):
                 decision.producer = TransactionalProducer(request.producer_id, request.producer_epoch)
             decision.reply(reply, _commit(request, shard.broker_config().offset_metadata_max_bytes, decision))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from typing import Any, TypeAlias
 
@@ -16,7 +17,11 @@ from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.metadata import CONSUMER_OFFSETS
+from millstream.broker.network import LimitedWarnings
 from millstream.broker.platform.clock import ExpiryClock
+from millstream.protocol.errors import ErrorCode, KafkaError
+
+logger = logging.getLogger(__name__)
 
 Rule: TypeAlias = Callable[[GroupShard, GroupDecision, Reply], None]
 # Also gets the assignment of a large group, if it was computed for this request.
@@ -35,7 +40,9 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         slices: Slices,
     ) -> None:
         super().__init__(
-            lambda index, leader_epoch: GroupShard(broker_config, group_configs, cluster_topics, clock.expiry_ms),
+            lambda index, leader_epoch: GroupShard(
+                broker_config, group_configs, cluster_topics, clock.expiry_ms, self._check_new_group
+            ),
             clock=clock,
             loop=loop,
             slices=slices,
@@ -46,6 +53,18 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         self.cluster_topics = cluster_topics
         # Assignments of large groups that are being computed, by group id.
         self._computing: dict[str, asyncio.Future[TargetAssignment]] = {}
+        self._warnings = LimitedWarnings(logger, clock)
+
+    def _check_new_group(self, group_id: str) -> None:
+        limit = self.broker_config().max_groups
+        if sum(len(shard.groups) for shard in self.shards()) >= limit:
+            self._warnings.write(
+                "this broker has too many groups: %r was refused because of max.groups=%d; see `millstream groups "
+                "list`",
+                group_id[:100],
+                limit,
+            )
+            raise KafkaError(ErrorCode.POLICY_VIOLATION, f"this broker has {limit} groups (max.groups)")
 
     def partition_of(self, group_id: str) -> int:
         """The partition of `__consumer_offsets` whose leader coordinates the group."""

@@ -44,14 +44,23 @@ class GroupShard:
         group_configs: GroupConfigs,
         cluster_topics: Topics,
         expiry_ms: Callable[[], int],
+        check_new_group: Callable[[str], None],
     ) -> None:
-        """`expiry_ms` returns the time by which offsets expire, see `ExpiryClock`."""
+        """`expiry_ms` returns the time by which offsets expire, see `ExpiryClock`.
+
+        `check_new_group` raises KafkaError if the node has too many groups."""
         self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}
         self.offsets = OffsetStore()
         self.broker_config = broker_config
         self.group_config = group_configs
         self.cluster_topics = cluster_topics
         self._expiry_ms = expiry_ms
+        self._check_new_group = check_new_group
+
+    def check_space_for(self, group_id: str) -> None:
+        """Raises KafkaError if the group does not exist, and the node may not have another one."""
+        if group_id not in self.groups:
+            self._check_new_group(group_id)
 
     # --- records -----------------------------------------------------------------------------------------------
 

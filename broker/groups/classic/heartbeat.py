@@ -204,6 +204,7 @@ def _join(shard: GroupShard, joiner: Joiner, computed: TargetAssignment | None, 
 
 def _create_and_join(shard: GroupShard, joiner: Joiner, decision: GroupDecision) -> None:
     group_id = joiner.request.group_id
+    shard.check_space_for(group_id)
     former = shard.groups.get(group_id)
     if former is not None:
         decision.records += former.tombstones()

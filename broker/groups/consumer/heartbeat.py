@@ -201,6 +201,7 @@ def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, re
     elif isinstance(group, ConsumerGroup):
         _heartbeat(group, heartbeat, broker_config, group_config, decision, reply)
     elif joins and (group is None or group.is_disposable):
+        shard.check_space_for(group_id)
         _heartbeat(
             ConsumerGroup(group_id, shard.cluster_topics), heartbeat, broker_config, group_config, decision, reply
         )

@@ -95,6 +95,8 @@ class ShareGroups:
 
         def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
             is_new = request.member_epoch == JOIN_EPOCH and group_id not in shard.groups
+            if is_new:
+                shard.check_space_for(group_id)
             group = ShareGroup(group_id, shard.cluster_topics) if is_new else find_share_group(shard.groups, group_id)
             group_config = shard.group_config(group_id)
             if request.member_epoch >= JOIN_EPOCH:

@@ -121,6 +121,7 @@ class GroupShareStates:
         The partitions exist. Raises KafkaError, also if the group has members."""
 
         def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
+            shard.check_space_for(group_id)
             is_new = group_id not in shard.groups
             group = ShareGroup(group_id, shard.cluster_topics) if is_new else _find_empty(shard.groups, group_id)
             if start_offsets:

@@ -176,6 +176,7 @@ def _decide(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, re
     elif isinstance(group, StreamsGroup):
         _heartbeat(group, heartbeat, group_config, size_max, decision, reply)
     elif request.member_epoch == JOIN_EPOCH and (group is None or group.is_disposable):
+        shard.check_space_for(group_id)
         _heartbeat(StreamsGroup(group_id, shard.cluster_topics), heartbeat, group_config, size_max, decision, reply)
         if group is not None and decision.records:
             decision.records[:0] = group.tombstones()

@@ -159,7 +159,9 @@ class GroupWorld:
     def fresh_shard(self) -> GroupShard:
         """The state that a new coordinator would load from the log."""
         config = self._config_of()
-        shard = GroupShard(config, GroupConfigs(config, self._configs_of), lambda: self.topics, self.clock.now_ms)
+        shard = GroupShard(
+            config, GroupConfigs(config, self._configs_of), lambda: self.topics, self.clock.now_ms, lambda _: None
+        )
         for record in self.partition.log.records():
             assert record.key is not None
             decoded = shard.decode(record.key, record.value)
