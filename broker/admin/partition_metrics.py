@@ -130,27 +130,27 @@ _OF_PARTITIONS: tuple[tuple[str, str, Callable[[Partition, RemoteLog], int]], ..
     (
         "remotecopylagbytes",
         "Bytes in closed segments that were not copied to the object store yet.",
-        lambda partition, copies: sum(_sizes_to_copy(partition, copies)),
+        lambda partition, remote_log: sum(_sizes_to_copy(partition, remote_log)),
     ),
     (
         "remotecopylagsegments",
         "Closed segments that were not copied to the object store yet.",
-        lambda partition, copies: len(_sizes_to_copy(partition, copies)),
+        lambda partition, remote_log: len(_sizes_to_copy(partition, remote_log)),
     ),
     (
         "remotelogsizebytes",
         "Bytes in the object store.",
-        lambda partition, copies: sum([segment.size_bytes for segment in copies.segments]),
+        lambda partition, remote_log: sum([segment.size_bytes for segment in remote_log.segments]),
     ),
     (
         "remotelogmetadatacount",
         "Segments in the object store.",
-        lambda partition, copies: len(copies.segments),
+        lambda partition, remote_log: len(remote_log.segments),
     ),
     (
         "remotedeletelagsegments",
         "Expired segments in the object store that were not deleted yet.",
-        lambda partition, copies: len(copies.deleting),
+        lambda partition, remote_log: len(remote_log.deleting),
     ),
 )
 
@@ -166,23 +166,23 @@ def tiering_families(tiering: Tiering, partitions: Iterable[Partition]) -> Itera
             _PREFIX + name, description, [(labels(topic=topic), count) for topic, count in by_topic.items()]
         )
     led = [
-        (partition, tiering.copies_of(partition))
+        (partition, tiering.remote_log_of(partition))
         for partition in partitions
         if partition.is_leader and partition.log.config.remote_storage_enable
     ]
     for name, description, value_of in _OF_PARTITIONS:
         totals: Counter[str] = Counter()
-        for partition, copies in led:
-            totals[partition.topic] += value_of(partition, copies)
+        for partition, remote_log in led:
+            totals[partition.topic] += value_of(partition, remote_log)
         yield from family(
             _PREFIX + name, description, [(labels(topic=topic), total) for topic, total in totals.items()]
         )
 
 
-def _sizes_to_copy(partition: Partition, copies: RemoteLog) -> list[int]:
+def _sizes_to_copy(partition: Partition, remote_log: RemoteLog) -> list[int]:
     log = partition.log
     return [
         segment.size_bytes
         for index, segment in enumerate(log.segments[:-1])
-        if log.segment_end_offset(index) > copies.end_offset
+        if log.segment_end_offset(index) > remote_log.end_offset
     ]

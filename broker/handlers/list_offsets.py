@@ -152,7 +152,7 @@ def _answer(
     is_search = requested.timestamp >= 0 or requested.timestamp == MAX_TIMESTAMP
     if is_search and partition.log_start_offset < partition.log.log_start_offset:
         assert services.tiering is not None, "without tiered storage, all records are on this disk"
-        search = _search_copies(services.tiering.reader, partition, requested.timestamp, isolation)
+        search = _search_remote_log(services.tiering.reader, partition, requested.timestamp, isolation)
         searches[asyncio.ensure_future(search)] = answer
         return
     answer.offset, answer.timestamp, answer.leader_epoch = _find(services, partition, requested.timestamp, isolation)
@@ -192,7 +192,7 @@ def _search(partition: Partition, timestamp: int, isolation: IsolationLevel | No
     return NOT_FOUND if found is None else (found.offset, found.timestamp, found.leader_epoch)
 
 
-async def _search_copies(
+async def _search_remote_log(
     copies: RemoteReader, partition: Partition, timestamp: int, isolation: IsolationLevel | None
 ) -> Found:
     """Search all records of a partition. The oldest are only in object storage."""

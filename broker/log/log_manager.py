@@ -436,9 +436,9 @@ class LogManager:
     # --- housekeeping ----------------------------------------------------------------------------------------------
 
     def apply_retention(
-        self, log: PartitionLog, now_ms: int, high_watermark: int, copied_end_offset: int | None = None
+        self, log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None = None
     ) -> int:
-        return log.apply_retention(now_ms, high_watermark, copied_end_offset)
+        return log.apply_retention(now_ms, high_watermark, remote_end_offset)
 
     def expire_producers(self, now_ms: int, expiration_ms: int) -> Steps[None]:
         self.producer_limit.report()

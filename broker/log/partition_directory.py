@@ -96,23 +96,23 @@ def decode_creation_id(data: bytes) -> int:
 # from both would keep such records for ever. Apache Kafka does not check this.
 
 
-COPY_SOURCE_FILE = "copy-source"
+CATCH_UP_SOURCE_FILE = "copy-source"
 # The partition had no leader, or a power failure damaged the file.
 UNKNOWN_LEADER = -1
 
 
-class CopySource:
+class CatchUpSource:
     """The file of one log. `leader_id` is None if the log is complete."""
 
     __slots__ = ("_disk", "_new_files", "_path", "leader_id")
 
     def __init__(self, disk: LogDisk, directory: str, new_files: NewFiles, leader_id: int | None) -> None:
         self._disk = disk
-        self._path = f"{directory}/{COPY_SOURCE_FILE}"
+        self._path = f"{directory}/{CATCH_UP_SOURCE_FILE}"
         self._new_files = new_files
         self.leader_id = leader_id
 
-    def begin_copy(self, leader_id: int) -> None:
+    def begin_catch_up(self, leader_id: int) -> None:
         """Record that the log is empty, and that its records are copied from `leader_id`. Raises StorageError.
 
         The file is durable before the first write is acknowledged."""
@@ -122,7 +122,7 @@ class CopySource:
         self._new_files.add(self._path)
         self.leader_id = leader_id
 
-    def end_copy(self) -> None:
+    def end_catch_up(self) -> None:
         """The replica is in sync."""
         if self.leader_id is None:
             return
@@ -134,11 +134,11 @@ class CopySource:
             logger.warning("%s could not be removed, so a restart may copy the log again: %s", self._path, error)
 
 
-def read_copy_source(disk: Disk, directory: str, names: Container[str]) -> int | None:
+def read_catch_up_source(disk: Disk, directory: str, names: Container[str]) -> int | None:
     """`names` are the files in the directory. Returns None if the log is complete."""
-    if COPY_SOURCE_FILE not in names:
+    if CATCH_UP_SOURCE_FILE not in names:
         return None
-    content = disk.read_all(f"{directory}/{COPY_SOURCE_FILE}").strip()
+    content = disk.read_all(f"{directory}/{CATCH_UP_SOURCE_FILE}").strip()
     return int(content) if content.isdigit() else UNKNOWN_LEADER
 
 

@@ -8,7 +8,7 @@ The log consists of parts that own their state and files:
 | `LogSegments` | segments and their indexes |
 | `ProducerSnapshots` | producers, transactions and their snapshots |
 | `LeaderEpochs` | leader epochs |
-| `CopySource` | the leader from which a new replica copies a compacted log |
+| `CatchUpSource` | the leader from which a new replica copies a compacted log |
 | `RecoveryPoint` | up to where the segments are synced |
 
 The log itself owns the log start offset, and coordinates its parts: truncation, retention and checkpoints change
@@ -40,7 +40,7 @@ from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
 from millstream.broker.log.leader_epochs import LeaderEpochs, load_leader_epochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import ChangedFiles, LogSegments
-from millstream.broker.log.partition_directory import UNKNOWN_CREATION, CopySource, LogIdentity, NewFiles
+from millstream.broker.log.partition_directory import UNKNOWN_CREATION, CatchUpSource, LogIdentity, NewFiles
 from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import LargeSnapshot, ProducerSnapshots
 from millstream.broker.log.producer_state import ProducerStates
@@ -81,9 +81,9 @@ class PartitionLog:
         "_recovery_point",
         "_segment_sync",
         "appender",
+        "catch_up_source",
         "compaction_count",
         "config",
-        "copy_source",
         "creation_id",
         "directory",
         "disk",
@@ -111,12 +111,12 @@ class PartitionLog:
         log_end_offset: int,
         recovery_point: int,
         created_files: list[str],
-        copied_from: int | None = None,
+        catch_up_leader_id: int | None = None,
     ) -> None:
         """`leader_epochs` are read when first needed, unless recovery restored them.
 
         `created_files` must be durable, with their names, before the first write is acknowledged.
-        `copied_from` is the leader from which a new replica copies this log, see partition_directory.py."""
+        `catch_up_leader_id` is the leader from which a new replica copies this log, see partition_directory.py."""
         self.disk = disk
         self.directory = identity.directory
         self.topic = identity.topic
@@ -129,7 +129,7 @@ class PartitionLog:
         self.log_start_offset = log_start_offset
         self._recovery_point = RecoveryPoint(self, recovery_point)
         self.new_files = NewFiles(disk, identity.directory, created_files)
-        self.copy_source = CopySource(disk, identity.directory, self.new_files, copied_from)
+        self.catch_up_source = CatchUpSource(disk, identity.directory, self.new_files, catch_up_leader_id)
         # How often it was compacted since it was opened.
         self.compaction_count = 0
         self.is_dirty = False
@@ -375,11 +375,11 @@ class PartitionLog:
         self.leader_epochs.truncate_from_start(offset)
         self.mark_dirty()
 
-    def apply_retention(self, now_ms: int, high_watermark: int, copied_end_offset: int | None = None) -> int:
+    def apply_retention(self, now_ms: int, high_watermark: int, remote_end_offset: int | None = None) -> int:
         """Delete segments below the high watermark by time, size and log start offset. Returns their number.
 
-        `copied_end_offset` is the end of the records that tiered storage has copied, or None if it is off."""
-        if copied_end_offset is not None and must_be_copied(self.active, self.config, now_ms):
+        `remote_end_offset` is the end of the records that tiered storage has copied, or None if it is off."""
+        if remote_end_offset is not None and must_be_copied(self.active, self.config, now_ms):
             self.roll()  # only closed segments are copied
         if now_ms > self.appender.roll_timestamp and self.active.size_bytes and self.active.max_timestamp < 0:
             self.roll()  # without timestamps, only the clock tells the segment's age
@@ -391,7 +391,7 @@ class PartitionLog:
             log_start_offset=self.log_start_offset,
             written_end_offset=self.written_end_offset,
             has_pending=self.log_end_offset > self.written_end_offset,
-            copied_end_offset=copied_end_offset,
+            remote_end_offset=remote_end_offset,
         )
         if not expired:
             return 0
@@ -511,7 +511,9 @@ class PartitionLog:
             self.suspect(offset)  # the next batch claims offsets that it cannot have
         return read
 
-    def read_for_copy(self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool) -> ReadResult:
+    def read_for_catch_up(
+        self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool
+    ) -> ReadResult:
         """Like `read`, for a replica that copies old batches. Also checks the fields that have no checksum."""
         read = self.read(offset, max_bytes=max_bytes, max_offset=max_offset, at_least_one_batch=at_least_one_batch)
         try:

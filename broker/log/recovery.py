@@ -21,7 +21,7 @@ from millstream.broker.log.compaction_swap import finish_or_undo_swaps
 from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.partition_directory import METADATA_FILE, LogIdentity, read_copy_source
+from millstream.broker.log.partition_directory import METADATA_FILE, LogIdentity, read_catch_up_source
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from millstream.broker.log.segment import (
@@ -113,7 +113,7 @@ def open_log(
     is_complete = clean and has_closed_size and recovery_point >= segments[-1].base_offset
     synced_count = len(segments) if is_complete else _synced_segments(segments, recovery_point)
     _make_missing_indexes(segments[:synced_count], set(names), config.index_interval_bytes, producers, recovery_point)
-    copied_from = read_copy_source(log_disk, directory, names)
+    catch_up_leader_id = read_catch_up_source(log_disk, directory, names)
     log_end_offset, leader_epochs = recovery_point, None
     created_files: list[str] = []
     if is_complete:
@@ -142,7 +142,7 @@ def open_log(
         log_end_offset=log_end_offset,
         recovery_point=recovery_point,
         created_files=created_files,
-        copied_from=copied_from,
+        catch_up_leader_id=catch_up_leader_id,
     )
     if has_changed:
         log.mark_dirty()  # otherwise the next checkpoint can skip this log

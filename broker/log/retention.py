@@ -29,14 +29,14 @@ def expired_segments(
     log_start_offset: int,
     written_end_offset: int,
     has_pending: bool,
-    copied_end_offset: int | None = None,
+    remote_end_offset: int | None = None,
 ) -> int:
     """Returns how many of the oldest segments can be deleted. This may include the active one.
 
-    `copied_end_offset` is the end of the copied records, or None if segments are not copied."""
+    `remote_end_offset` is the end of the copied records, or None if segments are not copied."""
     retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
     has_limits = config.delete
-    if copied_end_offset is not None:
+    if remote_end_offset is not None:
         retention_ms, retention_bytes = config.effective_local_retention_ms, config.effective_local_retention_bytes
         has_limits = True  # as in Kafka, also if the copies are kept for ever (cleanup.policy is empty)
     excess_bytes = 0
@@ -49,7 +49,7 @@ def expired_segments(
         # Pending batches will be written to the active segment, so it must not be deleted before.
         if end_offset > high_watermark or (is_active and (has_pending or not segment.size_bytes)):
             break
-        is_kept = copied_end_offset is not None and end_offset > copied_end_offset
+        is_kept = remote_end_offset is not None and end_offset > remote_end_offset
         too_old = not is_kept and has_limits and 0 <= retention_ms < now_ms - segment.age_timestamp
         too_much = not is_kept and excess_bytes >= segment.size_bytes > 0 and not is_active
         before_start = end_offset <= log_start_offset and not is_active

@@ -107,3 +107,11 @@ class MirrorTopic(msgspec.Struct, frozen=True):
 
     def is_read_only(self, index: int) -> bool:
         return self.state_of(index) is not MirrorState.STOPPED
+
+
+def read_only_reason(topic: str, mirror: str) -> str:
+    """The error message for a client that writes to a mirrored topic."""
+    return (
+        f"{topic} is a copy that the mirror '{mirror}' writes: clients can only read it until "
+        f"`millstream mirrors promote {mirror}` or `failover`"
+    )

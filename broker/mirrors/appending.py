@@ -30,7 +30,7 @@ from millstream.broker.mirrors.source_reader import (
     Refused,
     SourceReader,
 )
-from millstream.broker.partition import CopiedRecords, PartitionTable
+from millstream.broker.partition import MirroredRecords, PartitionTable
 from millstream.protocol.errors import KafkaError
 from millstream.wal import StorageError
 
@@ -183,7 +183,7 @@ class Appender:
             self._partitions.when_durable(each)
         self._sync_at_s = self._loop.time() + SYNC_INTERVAL_S - steps_s
 
-    async def _sync_in_steps(self, large: list[CopiedRecords]) -> float:
+    async def _sync_in_steps(self, large: list[MirroredRecords]) -> float:
         """Returns how much of the interval it took."""
         began_s = self._loop.time()
         ranges = [found for records in large if (found := records.unsynced_range()) is not None]

@@ -19,7 +19,7 @@ from millstream.broker.log import AppendOrigin, Truncation, journal_entries
 from millstream.broker.metadata import MirrorEvent, MirrorEventKind, MirrorPartition
 from millstream.broker.metadata.mirrors import EVENTS_MAX
 from millstream.broker.mirrors.source_reader import Fetched, Position, SourceReader
-from millstream.broker.partition import CopiedRecords, Partition, PartitionTable, restart_at
+from millstream.broker.partition import MirroredRecords, Partition, PartitionTable, restart_at
 from millstream.broker.partition.truncation import truncation_offset
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
@@ -77,7 +77,7 @@ class CopiedPartition:
         self.events: list[tuple[MirrorEventKind, int, int]] = []
         # Whether the source has confirmed that both histories are equal up to this position.
         self.has_compared = False
-        self.records = CopiedRecords(partition, partitions)
+        self.records = MirroredRecords(partition, partitions)
         # The end of the source in an earlier answer, and when that came. None when the copy has reached this end.
         self._awaited: tuple[int, float] | None = None
 

@@ -68,11 +68,11 @@ class Housekeeping:
         filesystem: Filesystem,
         slices: Slices,
         changing_files: Callable[[], AbstractContextManager[bool]],
-        copied_end_offset: Callable[[Partition], int | None] = lambda partition: None,
+        remote_end_offset: Callable[[Partition], int | None] = lambda partition: None,
     ) -> None:
         """Work that replaces or deletes files runs within `changing_files`, which yields False during a backup.
 
-        `copied_end_offset` returns up to where a partition was copied to object storage, or None if it is not copied.
+        `remote_end_offset` returns up to where a partition was copied to object storage, or None if it is not copied.
         """
         self._config = config
         self._clock = clock
@@ -83,7 +83,7 @@ class Housekeeping:
         self._filesystem = filesystem
         self._slices = slices
         self._changing_files = changing_files
-        self._copied_end_offset = copied_end_offset
+        self._remote_end_offset = remote_end_offset
         self._cleaner = LogCleaner(logs, memory_bytes=lambda: config().log_cleaner_dedupe_buffer_size)
         self._descriptors = DescriptorWatch()
         self._late_transactions = LateTransactionWatch(config=config, clock=clock, partitions=partitions)
@@ -225,7 +225,7 @@ class Housekeeping:
             return False
         try:
             deleted = self._logs.apply_retention(
-                log, self._clock.expiry_ms(), partition.high_watermark, self._copied_end_offset(partition)
+                log, self._clock.expiry_ms(), partition.high_watermark, self._remote_end_offset(partition)
             )
         except StorageError as error:
             logger.error("retention of %s failed; the next check tries again: %s", log, error)

@@ -50,7 +50,7 @@ from millstream.broker.node.optional_parts import (
 )
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity, build_authorizer
-from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_copies
+from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import ExpiryClock
@@ -271,7 +271,7 @@ class Node:
         self._publisher.subscribe(lambda delta, _: self._coordinators.registry.topics_deleted(delta.deleted_topics))
         self._publisher.subscribe(self._partitions.on_metadata_update)
         _warn_of_single_replicas(image)
-        if problem := unreadable_copies(image, self._dynamic_config.static):
+        if problem := unreadable_remote_logs(image, self._dynamic_config.static):
             self._fail(problem)
 
     def _start_background_tasks(self, config: BrokerConfig) -> None:
@@ -434,7 +434,7 @@ class Node:
             filesystem=self._filesystem,
             slices=self._core.slices,
             changing_files=self._lock.changing_files,
-            copied_end_offset=self._partition_services.copied_end_offset,
+            remote_end_offset=self._partition_services.remote_end_offset,
         )
         self._partition_services.log_checks.use(self._housekeeping)
         registry = self._coordinators.schema_registry

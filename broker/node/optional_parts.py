@@ -138,13 +138,13 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
     store = build_object_store(core.dynamic_config.static, core.platform)
     if store is None:
         return None
-    from millstream.broker.tiering.copy_requests import CopyRequests
+    from millstream.broker.tiering.remote_log_requests import RemoteLogRequests
     from millstream.broker.tiering.tiering import Tiering
 
     node_id = core.dynamic_config.static.node_id
     return Tiering(
         store,
-        CopyRequests(metadata.channel, metadata.quorum.wait_applied, node_id=node_id),
+        RemoteLogRequests(metadata.channel, metadata.quorum.wait_applied, node_id=node_id),
         node_id=node_id,
         config=core.dynamic_config.current,
         clock=core.clock,

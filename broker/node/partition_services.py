@@ -92,7 +92,7 @@ class PartitionServices:
         self._replication.on_unreachable_leaders(metadata.lifecycle.report_unreachable_leaders)
         self.tiering = build_tiering(core, self.table, metadata)
         if self.tiering is not None:
-            self._replication.use_copies(self.tiering.reader.earlier_records)
+            self._replication.use_remote_logs(self.tiering.reader.earlier_records)
 
     def new_throttle(self, settings: replication.ThrottleSettings) -> replication.ReplicationThrottle:
         return replication.ReplicationThrottle(
@@ -103,9 +103,9 @@ class PartitionServices:
             clock=self._core.clock,
         )
 
-    def copied_end_offset(self, partition: Partition) -> int | None:
+    def remote_end_offset(self, partition: Partition) -> int | None:
         """Up to where a partition was copied to object storage. None if it is not copied."""
-        return None if self.tiering is None else self.tiering.copied_end_offset(partition)
+        return None if self.tiering is None else self.tiering.remote_end_offset(partition)
 
     def findings(self) -> Iterator[Finding]:
         """What is wrong with the open replicas."""

@@ -127,7 +127,7 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
     if found.metadata.cluster_id:
         _check_identity(found, config.node_id)
         # The metadata of a node with others may be outdated. It is checked when the node has joined them.
-        if stands_alone(config) and (problem := unreadable_copies(found.metadata, config)):
+        if stands_alone(config) and (problem := unreadable_remote_logs(found.metadata, config)):
             raise WrongDirectory(problem)
     else:
         _check_lost_metadata(found, config)
@@ -166,7 +166,7 @@ def _check_lost_metadata(found: DataDirectory, config: BrokerConfig) -> None:
         raise WrongDirectory(_lost_metadata(found, has_others=not is_alone))
 
 
-def unreadable_copies(image: MetadataImage, config: BrokerConfig) -> str:
+def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
     """Why this node must not serve clients, if topics have records in an object store that it does not use.
 
     As in Kafka. Otherwise, consumers would silently skip these records."""

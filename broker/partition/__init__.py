@@ -7,11 +7,11 @@ from millstream.broker.partition.checkpoint import (
     high_watermarks_of,
     incomplete_partitions,
 )
-from millstream.broker.partition.copied_records import CopiedRecords, UnsyncedRange
 from millstream.broker.partition.follower import FollowerRole, TruncationSteps
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
+from millstream.broker.partition.mirrored_records import MirroredRecords, UnsyncedRange
 from millstream.broker.partition.partition import ALL_REPLICAS, Partition
 from millstream.broker.partition.reading import (
     IsolationLevel,
@@ -25,7 +25,6 @@ from millstream.broker.partition.truncation_queue import TruncationQueue, trunca
 __all__ = [
     "ALL_REPLICAS",
     "HIGH_WATERMARKS",
-    "CopiedRecords",
     "FollowerRole",
     "HighWatermarkCheckpoint",
     "IsolationLevel",
@@ -33,6 +32,7 @@ __all__ = [
     "LeaderRole",
     "LogConfigs",
     "LogDirectorySync",
+    "MirroredRecords",
     "Partition",
     "PartitionTable",
     "Promise",

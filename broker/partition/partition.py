@@ -25,6 +25,7 @@ from millstream.broker.log import (
     Validated,
 )
 from millstream.broker.metadata import PartitionImage, is_internal
+from millstream.broker.metadata.mirrors import read_only_reason
 from millstream.broker.partition.delete_records import RecordDeletions, deletion_target
 from millstream.broker.partition.follower import ANY_EPOCH, FollowerRole, TruncationSteps
 from millstream.broker.partition.isr import FollowerSession
@@ -74,8 +75,8 @@ class Partition:
         self._failure = ""
         self.readers = WaitingReaders(self)
         self._deletions = RecordDeletions(log, host.durability, self._least_log_start, self.readers.offsets_moved)
-        # KIP-405: first offset and end of the copies that can be read from object storage. None without copies.
-        self._copied_range: tuple[int, int] | None = None
+        # KIP-405: first offset and end of the records that can be read from object storage. None if it has none.
+        self._remote_range: tuple[int, int] | None = None
 
     def __repr__(self) -> str:
         return f"{self.topic}-{self.index}"
@@ -168,17 +169,13 @@ class Partition:
         self._belongs_to_broker = self._refuses_clients = True
 
     def mirrored_by(self, mirror: str) -> None:
-        """Only this mirror may write, because the partition is a copy. Empty: it is an ordinary partition."""
+        """From now on only this mirror may write. Empty: it is an ordinary partition."""
         self.mirror = mirror
         self._refuses_clients = self._belongs_to_broker or bool(mirror)
 
     def _client_refusal(self) -> KafkaError:
         if self.mirror:
-            return KafkaError(
-                ErrorCode.POLICY_VIOLATION,
-                f"{self.topic} is a copy that the mirror '{self.mirror}' writes: clients can only read it until "
-                f"`millstream mirrors promote {self.mirror}` or `failover`",
-            )
+            return KafkaError(ErrorCode.POLICY_VIOLATION, read_only_reason(self.topic, self.mirror))
         return KafkaError(
             ErrorCode.INVALID_TOPIC_EXCEPTION, f"clients may not write to {self.topic}, which belongs to the broker"
         )
@@ -460,14 +457,14 @@ class Partition:
     def log_start_offset(self) -> int:
         """The first record that consumers can read. It may only be in object storage."""
         local = self.log.log_start_offset
-        if self._copied_range is None:
+        if self._remote_range is None:
             return local
-        start_offset, end_offset = self._copied_range
+        start_offset, end_offset = self._remote_range
         return start_offset if start_offset < local <= end_offset else local
 
-    def copies_changed(self, start_offset: int | None, end_offset: int) -> None:
+    def remote_range_changed(self, start_offset: int | None, end_offset: int) -> None:
         """Object storage has the records from `start_offset` to `end_offset`, exclusive. None if it has none."""
-        self._copied_range = None if start_offset is None else (start_offset, end_offset)
+        self._remote_range = None if start_offset is None else (start_offset, end_offset)
 
     @property
     def has_committed_own_epoch(self) -> bool:
@@ -515,13 +512,13 @@ class Partition:
                 # Clients retry after this error, so they wait for the repair. The other one would end many programs.
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.message) from error
             raise
-        log_start_offset = log.log_start_offset if self._copied_range is None else self.log_start_offset
+        log_start_offset = log.log_start_offset if self._remote_range is None else self.log_start_offset
         return PartitionRead(records, high_watermark, last_stable_offset, log_start_offset)
 
     def read_as_replica(self, offset: int, *, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
         """Read for a follower: all records that are in the journal, committed or not. Raises KafkaError."""
         is_catching_up = offset < self._leader().committed.progress
-        return (self.log.read_for_copy if is_catching_up else self.log.read)(
+        return (self.log.read_for_catch_up if is_catching_up else self.log.read)(
             offset,
             max_bytes=max_bytes,
             max_offset=self.log.journalled_end_offset,

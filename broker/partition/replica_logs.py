@@ -62,12 +62,12 @@ class ReplicaLogs:
         self._to_name: list[TopicIdPartition] = []
 
     def open(
-        self, topic: TopicImage, assigned: PartitionImage, config: LogConfig, copies: RemoteLog | None
+        self, topic: TopicImage, assigned: PartitionImage, config: LogConfig, remote_log: RemoteLog | None
     ) -> PartitionLog | None:
         """Returns the log, and creates it if necessary. None if it is offline, or if another replica may have its
         records (`ReplicaFiles.must_wait`), or until `on_named`.
 
-        `copies`: what object storage has of the partition."""
+        `remote_log`: what object storage has of the partition."""
         index, key = assigned.partition, (topic.topic_id, assigned.partition)
         is_absent = self._logs.find(*key) is None
         if is_absent and self._is_starting:
@@ -87,10 +87,10 @@ class ReplicaLogs:
                 self._unfinished.add(key)
             _ = log.leader_epochs  # a leader needs them; reading them here keeps an error limited to this partition
             if is_new and config.compact and self._node_id not in assigned.isr:
-                log.copy_source.begin_copy(assigned.leader)
-            if is_missing and len(assigned.replicas) == 1 and copies is not None:
+                log.catch_up_source.begin_catch_up(assigned.leader)
+            if is_missing and len(assigned.replicas) == 1 and remote_log is not None:
                 # Continue after the records in object storage. Otherwise, new records would replace them.
-                log.truncate_fully_and_start_at(copies.end_offset)
+                log.truncate_fully_and_start_at(remote_log.end_offset)
             if creation_id is not None:
                 self._name_directory(key)
             elif is_missing:

@@ -45,8 +45,8 @@ logger = logging.getLogger(__name__)
 
 # Called when this node starts to lead a partition (with its leader epoch) or stops leading it (None).
 OnLeadership = Callable[[Partition, int | None], None]
-# Called when a partition's role, leader or leader epoch changed, when it was removed, and when it became the copy of a
-# mirror or an ordinary partition.
+# Called when a partition's role, leader or leader epoch changed, when it was removed, and when it began or
+# ceased to be mirrored.
 OnRole = Callable[[Partition], None]
 
 
@@ -206,23 +206,23 @@ class PartitionTable:
         for topic_id in delta.changed_mirror_topics:
             for partition in list(self._by_id.get(topic_id, {}).values()):
                 partition.log.update_config(self._log_config_of(partition.topic))
-                self._copy_changed(partition)
+                self._mirror_changed(partition)
                 yield
         for topic_id, index in delta.changed_mirror_partitions:
             changed = self.find_by_id(topic_id, index)
             if changed is not None:
-                self._copy_changed(changed)
+                self._mirror_changed(changed)
                 yield
         for resource_type, name in delta.changed_configs:
             if resource_type == RESOURCE_TOPIC:
                 yield from self.reload_configs(name)
 
-    def _copy_changed(self, partition: Partition) -> None:
-        """The partition may have become the copy of one in another cluster, or an ordinary one."""
-        was_copy = bool(partition.mirror)
+    def _mirror_changed(self, partition: Partition) -> None:
+        """The partition may have begun or ceased to be mirrored."""
+        was_mirrored = bool(partition.mirror)
         partition.mirrored_by(self._image.mirror_of(partition.topic_id, partition.index))
-        if bool(partition.mirror) != was_copy:
-            self._announce_role(partition)  # other fetchers copy it
+        if bool(partition.mirror) != was_mirrored:
+            self._announce_role(partition)  # mirrored partitions have fetchers of their own
 
     def reload_configs(self, topic: str) -> Steps[None]:
         partitions = list(self.of_topic(topic).values())
@@ -294,7 +294,7 @@ class PartitionTable:
         if partition is None:
             partition = self._add(topic, assigned)
         if partition is not None:
-            self._copy_changed(partition)
+            self._mirror_changed(partition)
             self._assign_role(partition, assigned)
 
     def _open_named(self, key: TopicIdPartition) -> None:
@@ -329,9 +329,9 @@ class PartitionTable:
             return  # `truncation_finished` assigns the role later
         log = partition.log
         if self.node_id in assigned.isr:
-            log.copy_source.end_copy()
-        elif log.copy_source.leader_id not in (None, assigned.leader) and assigned.leader != NO_LEADER:
-            self._copy_again(partition, assigned)
+            log.catch_up_source.end_catch_up()
+        elif log.catch_up_source.leader_id not in (None, assigned.leader) and assigned.leader != NO_LEADER:
+            self._restart_catch_up(partition, assigned)
             return
         former_epoch, was_leader = partition.leader_epoch, partition.is_leader
         leads = assigned.leader == self.node_id
@@ -353,7 +353,7 @@ class PartitionTable:
         has_them = finalized(self._image)[METADATA_VERSION] >= ELIGIBLE_REPLICAS_MIN_LEVEL
         return assigned.unclean_leader_epoch if has_them else ANY_EPOCH
 
-    def _copy_again(self, partition: Partition, assigned: PartitionImage) -> None:
+    def _restart_catch_up(self, partition: Partition, assigned: PartitionImage) -> None:
         """The leader changed before this new replica was in sync; see partition_directory.py."""
         topic = self._image.topics_by_id[partition.topic_id]
         if partition.log.log_end_offset:

@@ -30,8 +30,8 @@ from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.log import EarlierRecords
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.partition import (
-    CopiedRecords,
     FollowerRole,
+    MirroredRecords,
     Partition,
     require_accepted,
     restart_at,
@@ -148,14 +148,14 @@ class Fetcher:
         loop: asyncio.AbstractEventLoop,
         throttle: ReplicationThrottle | None = None,
         earlier_records: FindEarlierRecords | None = None,
-        copied_records_of: Callable[[Partition], CopiedRecords] | None = None,
+        mirrored_records_of: Callable[[Partition], MirroredRecords] | None = None,
         on_damage: OnDamage | None = None,
     ) -> None:
-        """`copied_records_of`: if all partitions are copies of mirrors."""
+        """`mirrored_records_of`: if all partitions are mirrored."""
         self._on_damage = on_damage
         self._throttle = throttle
-        self._copied_records_of = copied_records_of
-        self._copying: set[asyncio.Task[None]] = set()
+        self._mirrored_records_of = mirrored_records_of
+        self._syncing: set[asyncio.Task[None]] = set()
         self._earlier_records = earlier_records
         # Partitions that wait for object storage before they restart where the leader's disk begins.
         self._restarting: dict[Followed, asyncio.Task[None]] = {}
@@ -226,7 +226,7 @@ class Fetcher:
         self._peer.close()
         for exchange in self._requests_in_flight:
             exchange.cancel()
-        unfinished = (*self._requests_in_flight, *self._restarting.values(), *self._copying)
+        unfinished = (*self._requests_in_flight, *self._restarting.values(), *self._syncing)
         await asyncio.gather(*unfinished, return_exceptions=True)
 
     @property
@@ -244,13 +244,13 @@ class Fetcher:
         now_s = self._loop.time()
         waiting: dict[Followed, str] = {}
         # With a large backlog, partitions wait for their turn.
-        is_copying_backlog = any(
+        is_catching_up = any(
             0 <= each.checked_end_offset < each.partition.log.log_end_offset < each.leader_high_watermark
             for each in self._followed.values()
         )
         for followed in self._followed.values():
             end_offset = followed.partition.log.log_end_offset
-            reason = self._why_waiting(followed, limit_s, is_copying_backlog)
+            reason = self._why_waiting(followed, limit_s, is_catching_up)
             if not reason or end_offset != followed.checked_end_offset:
                 followed.checked_end_offset, followed.progress_s = end_offset, now_s
                 if followed.is_stalled:
@@ -266,7 +266,7 @@ class Fetcher:
                 )
         return {followed.partition: reason for followed, reason in waiting.items()}
 
-    def _why_waiting(self, followed: Followed, limit_s: float, is_copying_backlog: bool) -> str:
+    def _why_waiting(self, followed: Followed, limit_s: float, is_catching_up: bool) -> str:
         """Empty if the partition has all records, or has a good reason to wait."""
         log = followed.partition.log
         # A retry that succeeds gets no response if there is nothing new.
@@ -281,7 +281,7 @@ class Fetcher:
             return self._problem
         if self.unanswered_s > limit_s + self._limits().bounds.max_wait_ms / 1000:
             return "the leader does not answer"
-        if log.log_end_offset >= followed.leader_high_watermark or is_copying_backlog:
+        if log.log_end_offset >= followed.leader_high_watermark or is_catching_up:
             return ""
         is_throttled = self._throttle is not None and self._throttle.covers(log.topic, log.partition)
         return "" if is_throttled else "the leader has more records, but sends none"
@@ -463,26 +463,26 @@ class Fetcher:
 
     def _append(self, followed: Followed, records: bytes | memoryview) -> None:
         log = followed.partition.log
-        if self._copied_records_of is not None:
-            self._append_copied(self._copied_records_of(followed.partition), records)
+        if self._mirrored_records_of is not None:
+            self._append_mirrored(self._mirrored_records_of(followed.partition), records)
         else:
             followed.partition.append_as_follower(records)
         if self._throttle is not None and self._throttle.covers(log.topic, log.partition):
             self._throttle.record(len(records))
         self._storing.add(followed)
 
-    def _append_copied(self, copied: CopiedRecords, records: bytes | memoryview) -> None:
+    def _append_mirrored(self, mirrored: MirroredRecords, records: bytes | memoryview) -> None:
         try:
-            copied.append(records)
+            mirrored.append(records)
         except KafkaError:
-            copied.journal()  # the batches before the invalid one
+            mirrored.journal()  # the batches before the invalid one
             raise
-        if copied.needs_sync:
-            copying = self._loop.create_task(_journal_synced(copied))
-            self._copying.add(copying)
-            copying.add_done_callback(self._copying.discard)
+        if mirrored.needs_sync:
+            syncing = self._loop.create_task(_journal_synced(mirrored))
+            self._syncing.add(syncing)
+            syncing.add_done_callback(self._syncing.discard)
         else:
-            copied.journal()
+            mirrored.journal()
 
     def _stored(self, followed: Followed) -> None:
         if followed not in self._storing or not followed.partition.is_stored:
@@ -562,8 +562,8 @@ class Fetcher:
             followed.retry = self._loop.call_later(BACKOFF_S_MIN, self._retry, followed)
 
 
-async def _journal_synced(copied: CopiedRecords) -> None:
+async def _journal_synced(mirrored: MirroredRecords) -> None:
     try:
-        await copied.sync()
+        await mirrored.sync()
     finally:
-        copied.journal()
+        mirrored.journal()

@@ -13,8 +13,8 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.partition import (
-    CopiedRecords,
     HighWatermarkCheckpoint,
+    MirroredRecords,
     Partition,
     PartitionTable,
     high_watermarks_of,
@@ -27,11 +27,11 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# The number of the fetcher for copies of other clusters. The next request of a fetcher waits until everything that it
+# The number of the fetcher for mirrored partitions. The next request of a fetcher waits until everything that it
 # has got is on the disk, and their records take long.
-COPIES = -1
+MIRRORED = -1
 # Their size in one response. The event loop appends all of it at once.
-COPIED_BYTES_MAX = 4 * 1024 * 1024
+MIRRORED_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
 # How often followers check that they make progress, at most.
@@ -93,7 +93,7 @@ class Replication:
         """`callback` gets the set of brokers that this one cannot fetch from, whenever it changes."""
         self._on_unreachable_leaders = callback
 
-    def use_copies(self, earlier_records: FindEarlierRecords) -> None:
+    def use_remote_logs(self, earlier_records: FindEarlierRecords) -> None:
         """With tiered storage: call this before `start`."""
         self._earlier_records = earlier_records
 
@@ -126,7 +126,7 @@ class Replication:
 
     def _fetcher_number(self, partition: Partition) -> int:
         if partition.mirror:
-            return COPIES
+            return MIRRORED
         return crc32(partition.topic_id + partition.index.to_bytes(4)) % self._config().num_replica_fetchers
 
     def _fetcher(self, leader_id: int, number: int) -> Fetcher:
@@ -134,14 +134,16 @@ class Replication:
         if fetcher is None:
             fetcher = self._fetchers[leader_id, number] = Fetcher(
                 leader_id,
-                self._connect(leader_id, f"broker-{self._node_id}-fetcher-{'copies' if number == COPIES else number}"),
+                self._connect(
+                    leader_id, f"broker-{self._node_id}-fetcher-{'copies' if number == MIRRORED else number}"
+                ),
                 new_session=self._new_session,
-                limits=self._limits_of_copies if number == COPIES else self._limits,
+                limits=self._limits_of_mirrored if number == MIRRORED else self._limits,
                 write_out=self._partitions.write_out,
                 loop=self._loop,
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,
-                copied_records_of=partial(CopiedRecords, host=self._partitions) if number == COPIES else None,
+                mirrored_records_of=partial(MirroredRecords, host=self._partitions) if number == MIRRORED else None,
                 on_damage=self._on_damage,
             )
         return fetcher
@@ -165,9 +167,9 @@ class Replication:
             backoff_s_max=config.replica_fetch_backoff_ms / 1000,
         )
 
-    def _limits_of_copies(self) -> FetcherLimits:
+    def _limits_of_mirrored(self) -> FetcherLimits:
         limits = self._limits()
-        max_bytes = min(limits.bounds.max_bytes, COPIED_BYTES_MAX)
+        max_bytes = min(limits.bounds.max_bytes, MIRRORED_RESPONSE_BYTES_MAX)
         return replace(limits, bounds=replace(limits.bounds, max_bytes=max_bytes))
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:

@@ -27,8 +27,8 @@ from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, check_s
 from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment, is_internal
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
-from millstream.broker.tiering.copy_requests import CopyRequests, Leadership
 from millstream.broker.tiering.object_store import INDEXES, LOG, ObjectStore, SegmentIndexes, object_key
+from millstream.broker.tiering.remote_log_requests import Leadership, RemoteLogRequests
 
 logger = logging.getLogger(__name__)
 
@@ -66,7 +66,7 @@ class Copier:
     def __init__(
         self,
         store: ObjectStore,
-        requests: CopyRequests,
+        requests: RemoteLogRequests,
         *,
         config: Callable[[], BrokerConfig],
         clock: Clock,
@@ -79,22 +79,24 @@ class Copier:
         self._rate = CopyRate(lambda: config().remote_log_manager_copy_max_bytes_per_second, clock)
         self.counts = CopyCounts()
 
-    def next_segment(self, leadership: Leadership, copies: RemoteLog) -> SegmentSource | None:
+    def next_segment(self, leadership: Leadership, remote_log: RemoteLog) -> SegmentSource | None:
         """The segment to copy now. None if there is none."""
         partition = leadership.partition
         log = partition.log
-        if not is_copied(partition) or log.failure or log.active.base_offset <= copies.end_offset:
+        if not is_copied(partition) or log.failure or log.active.base_offset <= remote_log.end_offset:
             return None
-        for source in closed_segments(log, max(copies.end_offset, log.log_start_offset), partition.last_stable_offset):
+        for source in closed_segments(
+            log, max(remote_log.end_offset, log.log_start_offset), partition.last_stable_offset
+        ):
             return source if not source.segment.damage and is_due(source, log.config, self._clock.now_ms()) else None
         return None
 
-    async def copy(self, leadership: Leadership, copies: RemoteLog, source: SegmentSource) -> None:
+    async def copy(self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource) -> None:
         """Raises KafkaError, ObjectStoreError or StorageError."""
         # All replicas delete their files after the copy, so nothing could repair it.
         if not await check_segment(source.log, source.segment) or source.segment.damage:
             return
-        start_offset = max(copies.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
+        start_offset = max(remote_log.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
         segment = RemoteSegment(
             segment_id=self._rng.randbytes(16),
             leader_epoch=leadership.leader_epoch,

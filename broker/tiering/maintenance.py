@@ -14,7 +14,6 @@ from millstream.broker.log import LeaderEpochs, PartitionLog
 from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.tiering.copier import Copier
-from millstream.broker.tiering.copy_requests import CopyRequests, Leadership
 from millstream.broker.tiering.object_store import (
     ObjectStore,
     ObjectStoreError,
@@ -24,6 +23,7 @@ from millstream.broker.tiering.object_store import (
     segment_id_of_key,
     topic_prefix,
 )
+from millstream.broker.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
@@ -41,7 +41,7 @@ DELETION_AGAIN_CHECKS = 20
 Step = Callable[[], Awaitable[None]]
 
 
-class PartitionCopies:
+class RemoteLogMaintenance:
     """The copies of a partition while this broker leads it in one leader epoch."""
 
     def __init__(
@@ -49,18 +49,18 @@ class PartitionCopies:
         leadership: Leadership,
         *,
         store: ObjectStore,
-        requests: CopyRequests,
+        requests: RemoteLogRequests,
         copier: Copier,
-        copies: Callable[[], RemoteLog],
+        remote_log: Callable[[], RemoteLog],
         clock: ExpiryClock,
         check_interval_ms: int,
     ) -> None:
-        """`copies` returns what the metadata lists now."""
+        """`remote_log` returns what the metadata lists now."""
         self.leadership = leadership
         self._store = store
         self._requests = requests
         self._copier = copier
-        self._copies = copies
+        self._remote_log = remote_log
         self._clock = clock
         self._check_interval_ms = check_interval_ms
         self._has_searched = False
@@ -69,31 +69,31 @@ class PartitionCopies:
     def next_step(self) -> Step | None:
         """What to do now. Call the result at once, or not at all. Its errors are KafkaError, ObjectStoreError and
         StorageError."""
-        leadership, copies, requests = self.leadership, self._copies(), self._requests
+        leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
         partition = leadership.partition
         log = partition.log
         if not leadership.is_current or log.failure:
             return None
-        if copies.copying:
-            return partial(requests.send, leadership, RemoteChange.ABANDON_COPIES, segments=copies.copying)
-        if copies.deleting and self._clock.monotonic_ms() >= self._next_deletion_ms:
-            return partial(self._delete, copies.deleting[:DELETED_AT_ONCE])
+        if remote_log.copying:
+            return partial(requests.send, leadership, RemoteChange.ABANDON_COPIES, segments=remote_log.copying)
+        if remote_log.deleting and self._clock.monotonic_ms() >= self._next_deletion_ms:
+            return partial(self._delete, remote_log.deleting[:DELETED_AT_ONCE])
         if not log.config.remote_storage_enable:
-            return partial(requests.send, leadership, RemoteChange.DISCARD) if copies.end_offset else None
+            return partial(requests.send, leadership, RemoteChange.DISCARD) if remote_log.end_offset else None
         shared = shared_end_offset(
-            copies, log.leader_epochs, log_start_offset=log.log_start_offset, log_end_offset=log.log_end_offset
+            remote_log, log.leader_epochs, log_start_offset=log.log_start_offset, log_end_offset=log.log_end_offset
         )
-        if shared < copies.end_offset:
-            return partial(self._trim, copies, shared)
-        if copies.segments and log.log_start_offset > copies.end_offset:
+        if shared < remote_log.end_offset:
+            return partial(self._trim, remote_log, shared)
+        if remote_log.segments and log.log_start_offset > remote_log.end_offset:
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
-        expired = expired_copies(log, copies, self._clock.expiry_ms())
+        expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms())
         if expired:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
-        if copies.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
+        if remote_log.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
             return self._remove_leftovers
-        source = self._copier.next_segment(leadership, copies)
-        return None if source is None else partial(self._copier.copy, leadership, copies, source)
+        source = self._copier.next_segment(leadership, remote_log)
+        return None if source is None else partial(self._copier.copy, leadership, remote_log, source)
 
     async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
         partition = self.leadership.partition
@@ -105,12 +105,12 @@ class PartitionCopies:
         await self._requests.send(self.leadership, RemoteChange.FINISH_DELETION, segments=segments)
         logger.info("%s: deleted %d segments from the object store", partition, len(segments))
 
-    async def _trim(self, copies: RemoteLog, end_offset: int) -> None:
+    async def _trim(self, remote_log: RemoteLog, end_offset: int) -> None:
         logger.error(
             "%s: the copies up to offset %d differ from this log after offset %d, because of an unclean election; they "
             "are replaced",
             self.leadership.partition,
-            copies.end_offset,
+            remote_log.end_offset,
             end_offset,
         )
         await self._requests.send(self.leadership, RemoteChange.TRIM, offset=end_offset)
@@ -123,8 +123,8 @@ class PartitionCopies:
         partition = self.leadership.partition
         self._next_search_ms = self._after(LEFTOVERS_AGAIN_CHECKS)
         keys = await self._store.list(partition_prefix(partition.topic_id, partition.index))
-        copies = self._copies()
-        known = {segment.segment_id for segment in (*copies.segments, *copies.copying, *copies.deleting)}
+        remote_log = self._remote_log()
+        known = {segment.segment_id for segment in (*remote_log.segments, *remote_log.copying, *remote_log.deleting)}
         leftovers = [
             key
             for key in keys
@@ -142,32 +142,32 @@ class PartitionCopies:
         return self._clock.monotonic_ms() + checks * self._check_interval_ms
 
 
-def expired_copies(log: PartitionLog, copies: RemoteLog, now_ms: int) -> Sequence[RemoteSegment]:
+def expired_remote_segments(log: PartitionLog, remote_log: RemoteLog, now_ms: int) -> Sequence[RemoteSegment]:
     """Returns the oldest segments that must be deleted, by `retention.ms` and `retention.bytes`."""
     config = log.config
     if not config.delete:
         return ()
     excess_bytes = 0
     if config.retention_bytes >= 0:
-        excess_bytes = _size_bytes(log, copies) - config.retention_bytes
+        excess_bytes = _size_bytes(log, remote_log) - config.retention_bytes
     count = 0
-    for segment in copies.segments:
+    for segment in remote_log.segments:
         is_too_old = 0 <= config.retention_ms < now_ms - segment.age_timestamp
         if not is_too_old and not excess_bytes >= segment.size_bytes > 0:
             break
         excess_bytes -= segment.size_bytes
         count += 1
-    return copies.segments[:count]
+    return remote_log.segments[:count]
 
 
-def _size_bytes(log: PartitionLog, copies: RemoteLog) -> int:
+def _size_bytes(log: PartitionLog, remote_log: RemoteLog) -> int:
     """The size of the whole partition. Segments that are on this disk, too, count once."""
-    of_copies = sum([segment.size_bytes for segment in copies.segments])
-    return of_copies + sum(
+    remote_bytes = sum([segment.size_bytes for segment in remote_log.segments])
+    return remote_bytes + sum(
         [
             segment.size_bytes
             for index, segment in enumerate(log.segments)
-            if log.segment_end_offset(index) > copies.end_offset
+            if log.segment_end_offset(index) > remote_log.end_offset
         ]
     )
 
@@ -179,29 +179,29 @@ def _size_bytes(log: PartitionLog, copies: RemoteLog) -> int:
 
 
 def shared_end_offset(
-    copies: RemoteLog, leader_epochs: LeaderEpochs, *, log_start_offset: int, log_end_offset: int
+    remote_log: RemoteLog, leader_epochs: LeaderEpochs, *, log_start_offset: int, log_end_offset: int
 ) -> int:
     """Returns the offset up to which the copies have the records of a log, exclusive. `leader_epochs` are its own.
 
     Usually that is `copies.end_offset`. Records before the start of the log count as shared."""
-    end_offset = copies.end_offset
-    if not copies.segments or end_offset <= log_start_offset:
+    end_offset = remote_log.end_offset
+    if not remote_log.segments or end_offset <= log_start_offset:
         return end_offset
     entries = leader_epochs.entries
     end_offset = min(end_offset, log_end_offset)
-    while end_offset > max(log_start_offset, copies.segments[0].start_offset):
+    while end_offset > max(log_start_offset, remote_log.segments[0].start_offset):
         epoch, first_offset = _epoch_at(entries, end_offset - 1)
-        copied_epoch, first_copied_offset = _epoch_at(_copied_epochs(copies, end_offset - 1), end_offset - 1)
-        if epoch == copied_epoch:
+        remote_epoch, first_remote_offset = _epoch_at(_remote_epochs(remote_log, end_offset - 1), end_offset - 1)
+        if epoch == remote_epoch:
             break
         # The histories differ from the later of these two starts on, and may still differ before it.
-        end_offset = max(first_offset, first_copied_offset)
+        end_offset = max(first_offset, first_remote_offset)
     return end_offset
 
 
-def _copied_epochs(copies: RemoteLog, offset: int) -> Sequence[tuple[int, int]]:
-    index = bisect_right(copies.segments, offset, key=lambda segment: segment.start_offset) - 1
-    return copies.segments[index].epochs
+def _remote_epochs(remote_log: RemoteLog, offset: int) -> Sequence[tuple[int, int]]:
+    index = bisect_right(remote_log.segments, offset, key=lambda segment: segment.start_offset) - 1
+    return remote_log.segments[index].epochs
 
 
 def _epoch_at(epochs: Sequence[tuple[int, int]], offset: int) -> tuple[int, int]:
@@ -223,7 +223,7 @@ class DeletedTopics:
     def __init__(
         self,
         store: ObjectStore,
-        requests: CopyRequests,
+        requests: RemoteLogRequests,
         *,
         node_id: int,
         publisher: MetadataPublisher,

@@ -24,8 +24,8 @@ from millstream.broker.log import (
 )
 from millstream.broker.metadata import RemoteLog, RemoteSegment
 from millstream.broker.partition import IsolationLevel, Partition
-from millstream.broker.tiering.copied_segment import CHUNK_BYTES, CopiedSegment, CopiedSegments
 from millstream.broker.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError
+from millstream.broker.tiering.segment_objects import CHUNK_BYTES, SegmentObjectReader, SegmentObjects
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import read_records
 from millstream.wal import CorruptionError
@@ -57,7 +57,7 @@ class RemoteReader:
     ) -> None:
         """`copies_of` returns what the metadata says. Segments are read in chunks of `chunk_bytes`."""
         self._log_of = copies_of
-        self._copies = CopiedSegments(
+        self._objects = SegmentObjectReader(
             store,
             at_once_max=lambda: config().remote_log_reader_threads,
             index_bytes_max=lambda: config().remote_log_index_file_cache_total_size_bytes,
@@ -67,7 +67,7 @@ class RemoteReader:
         self._problem = ""
 
     async def close(self) -> None:
-        await self._copies.close()
+        await self._objects.close()
 
     def covers(self, partition: Partition, offset: int) -> bool:
         """Whether the record at `offset` must be read from object storage: this disk does not have it any more."""
@@ -105,8 +105,8 @@ class RemoteReader:
             log = self._log_of(partition)
             segment = log.find(offset)
             while segment is not None:
-                copy = self._copy(partition, segment)
-                records, next_offset = await self._copies.read(
+                copy = self._segment_objects(partition, segment)
+                records, next_offset = await self._objects.read(
                     copy,
                     offset,
                     max_bytes,
@@ -116,7 +116,7 @@ class RemoteReader:
                 following = log.find(segment.end_offset)
                 if records or next_offset == offset:
                     if following is not None and next_offset == segment.end_offset:
-                        self._copies.prefetch(self._copy(partition, following))
+                        self._objects.prefetch(self._segment_objects(partition, following))
                     read = RemoteRead(records, next_offset)
                     if records and isolation is IsolationLevel.READ_COMMITTED:
                         read.aborted = await self._aborted_transactions(partition, log, offset, next_offset)
@@ -140,7 +140,7 @@ class RemoteReader:
         A transaction is in the index of the segment that has its marker, which may come much later."""
         found: list[AbortedTransaction] = []
         while segment := log.find(start_offset) or self._log_of(partition).find(start_offset):
-            indexes = await self._copies.indexes(self._copy(partition, segment))
+            indexes = await self._objects.indexes(self._segment_objects(partition, segment))
             first = max(start_offset, segment.start_offset)
             found += [
                 entry
@@ -169,7 +169,9 @@ class RemoteReader:
             for segment in _readable(log):
                 if segment.max_timestamp >= timestamp:
                     start_offset = max(segment.start_offset, log.log_start_offset)
-                    found = await self._first_at_or_after(self._copy(partition, segment), timestamp, start_offset)
+                    found = await self._first_at_or_after(
+                        self._segment_objects(partition, segment), timestamp, start_offset
+                    )
                     if found is not None:
                         return found
         return None
@@ -184,12 +186,12 @@ class RemoteReader:
         return None
 
     async def _first_at_or_after(
-        self, copy: CopiedSegment, timestamp: int, start_offset: int
+        self, copy: SegmentObjects, timestamp: int, start_offset: int
     ) -> TimestampOffset | None:
-        older_until = (await self._copies.indexes(copy)).offset_before(timestamp)
-        position = await self._copies.position_of(copy, max(older_until, start_offset))
+        older_until = (await self._objects.indexes(copy)).offset_before(timestamp)
+        position = await self._objects.position_of(copy, max(older_until, start_offset))
         while position < copy.segment.size_bytes:
-            header, batch = await self._copies.batch_at(copy, position)
+            header, batch = await self._objects.batch_at(copy, position)
             if header.base_offset >= copy.segment.end_offset:
                 return None
             if header.max_timestamp >= timestamp and header.record_count:
@@ -213,12 +215,12 @@ class RemoteReader:
         if segment is None:
             return None
         with self._errors_for_clients(partition, offset - 1):
-            return await CopiedHistory(log, self._copies, partial(self._copy, partition)).up_to(segment)
+            return await RemoteHistory(log, self._objects, partial(self._segment_objects, partition)).up_to(segment)
 
     # --- errors --------------------------------------------------------------------------------------------------
 
-    def _copy(self, partition: Partition, segment: RemoteSegment) -> CopiedSegment:
-        return CopiedSegment.of(partition.topic_id, partition.index, segment)
+    def _segment_objects(self, partition: Partition, segment: RemoteSegment) -> SegmentObjects:
+        return SegmentObjects.of(partition.topic_id, partition.index, segment)
 
     @contextmanager
     def _errors_for_clients(self, partition: Partition, offset: int) -> Iterator[None]:
@@ -229,7 +231,7 @@ class RemoteReader:
                 raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {offset} has just expired") from error
             problem = f"{partition}: the copy of offset {offset} in the object store cannot be read: {error}"
             is_damaged = isinstance(error, (ObjectMissing, CorruptionError))
-            if is_damaged and problem != self._problem:  # `CopiedSegments` reports an outage of the store
+            if is_damaged and problem != self._problem:  # `SegmentObjectReader` reports an outage of the store
                 self._problem = problem
                 logger.error("%s", problem)
             code = ErrorCode.CORRUPT_MESSAGE if isinstance(error, CorruptionError) else ErrorCode.KAFKA_STORAGE_ERROR
@@ -249,23 +251,23 @@ def _readable(log: RemoteLog) -> tuple[RemoteSegment, ...]:
 # new batches for repeated ones, and miss open transactions. So they are computed from the records that count.
 
 
-class CopiedHistory:
+class RemoteHistory:
     """Reads the copies of one partition."""
 
     def __init__(
-        self, log: RemoteLog, copies: CopiedSegments, copy_of: Callable[[RemoteSegment], CopiedSegment]
+        self, log: RemoteLog, objects: SegmentObjectReader, objects_of: Callable[[RemoteSegment], SegmentObjects]
     ) -> None:
         self._log = log
-        self._copies = copies
-        self._copy_of = copy_of
+        self._objects = objects
+        self._objects_of = objects_of
 
     async def up_to(self, segment: RemoteSegment) -> EarlierRecords:
         """Returns the state at the end of `segment`. Raises ObjectStoreError and CorruptionError."""
-        copy = self._copy_of(segment)
-        indexes = await self._copies.read_indexes(copy)
+        copy = self._objects_of(segment)
+        indexes = await self._objects.read_indexes(copy)
         epochs = LeaderEpochs.decode(indexes.leader_epochs, copy.indexes_path)
         epochs.truncate_from_end(segment.end_offset)
-        if await self._copies.position_of(copy, segment.end_offset) < segment.size_bytes:
+        if await self._objects.position_of(copy, segment.end_offset) < segment.size_bytes:
             producers = await self._replay(copy)
         elif indexes.producer_snapshot:
             producers = await in_worker(ProducerStates.decode, indexes.producer_snapshot, copy.indexes_path)
@@ -273,7 +275,7 @@ class CopiedHistory:
             producers = ProducerStates()
         return EarlierRecords(segment.end_offset, epochs, producers)
 
-    async def _replay(self, copy: CopiedSegment) -> ProducerStates:
+    async def _replay(self, copy: SegmentObjects) -> ProducerStates:
         segment = copy.segment
         previous = self._log.find(segment.start_offset - 1)
         if previous is None:
@@ -282,7 +284,7 @@ class CopiedHistory:
         else:
             producers, offset = (await self.up_to(previous)).producers, segment.start_offset
         while offset < segment.end_offset:
-            records, offset = await self._copies.read(
+            records, offset = await self._objects.read(
                 copy, offset, CHUNK_BYTES, segment.end_offset, at_least_one_batch=True
             )
             if not records:

@@ -28,10 +28,10 @@ from millstream.broker.metadata import (
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.tiering.copier import Copier, is_copied
-from millstream.broker.tiering.copy_requests import CopyRequests, Leadership
 from millstream.broker.tiering.loading_cache import LoadLimit
-from millstream.broker.tiering.maintenance import DeletedTopics, PartitionCopies, shared_end_offset
+from millstream.broker.tiering.maintenance import DeletedTopics, RemoteLogMaintenance, shared_end_offset
 from millstream.broker.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
+from millstream.broker.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.tiering.remote_reader import RemoteReader
 from millstream.protocol.errors import KafkaError
 from millstream.wal import StorageError
@@ -41,15 +41,15 @@ logger = logging.getLogger(__name__)
 # Partitions checked before the event loop serves requests again.
 PARTITIONS_PER_STEP = 50
 # How many copies are looked for at the start. One that exists is enough.
-COPIES_SOUGHT = 3
-COPIES_ARE_MISSING = "copies are missing"
+REMOTE_SEGMENTS_SOUGHT = 3
+REMOTE_SEGMENTS_ARE_MISSING = "copies are missing"
 
 
 class Tiering:
     def __init__(
         self,
         store: ObjectStore,
-        requests: CopyRequests,
+        requests: RemoteLogRequests,
         *,
         node_id: int,
         config: Callable[[], BrokerConfig],
@@ -66,16 +66,16 @@ class Tiering:
         self._partitions = partitions
         self._copier = Copier(store, requests, config=config, clock=clock, rng=rng)
         self.counts = self._copier.counts
-        self.reader = RemoteReader(store, config=config, copies_of=self.copies_of)
+        self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of)
         self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
         self._deleted_topics = DeletedTopics(store, requests, node_id=node_id, publisher=publisher)
         # The partitions that this broker leads, and their running tasks.
-        self._led: dict[Partition, PartitionCopies] = {}
+        self._led: dict[Partition, RemoteLogMaintenance] = {}
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
         # The last problem, so that an outage of the store is logged once.
         self._problem = ""
         # Whether the store has the copies that the metadata names. If not, its folder may not be mounted.
-        self._has_copies = False
+        self._has_remote_segments = False
         partitions.on_role(self._role_changed)
         publisher.subscribe(self._metadata_updated)
 
@@ -96,18 +96,18 @@ class Tiering:
 
     # --- partitions --------------------------------------------------------------------------------------------
 
-    def copies_of(self, partition: Partition) -> RemoteLog:
+    def remote_log_of(self, partition: Partition) -> RemoteLog:
         return self._publisher.image.remote_logs.get((partition.topic_id, partition.index), EMPTY_REMOTE_LOG)
 
-    def copied_end_offset(self, partition: Partition) -> int | None:
+    def remote_end_offset(self, partition: Partition) -> int | None:
         """Retention may delete local segments up to this offset. None if the partition is not copied."""
         if not is_copied(partition):
             return None
-        if not self._has_copies:
+        if not self._has_remote_segments:
             return 0
         log = partition.log
         return shared_end_offset(
-            self.copies_of(partition),
+            self.remote_log_of(partition),
             log.leader_epochs,
             log_start_offset=log.log_start_offset,
             log_end_offset=log.log_end_offset,
@@ -119,50 +119,50 @@ class Tiering:
         The metadata has the new start of the log. A later leader therefore knows it, whatever its own log has. It also
         applies to the first copy, which may not be in the metadata yet."""
         level = finalized(self._publisher.image)[METADATA_VERSION]
-        may_have_copies = is_copied(partition) and level >= TIERED_STORAGE_MIN_LEVEL
-        if self.copies_of(partition) is EMPTY_REMOTE_LOG and not may_have_copies:
+        may_have_remote_segments = is_copied(partition) and level >= TIERED_STORAGE_MIN_LEVEL
+        if self.remote_log_of(partition) is EMPTY_REMOTE_LOG and not may_have_remote_segments:
             return False
         await self._requests.send(Leadership(partition, partition.leader_epoch), RemoteChange.MOVE_START, offset=offset)
         return True
 
     def _role_changed(self, partition: Partition) -> None:
         self._led.pop(partition, None)
-        self._apply(partition, self.copies_of(partition))
+        self._apply(partition, self.remote_log_of(partition))
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
-        for (topic_id, index), copies in delta.changed_remote_logs.items():
+        for (topic_id, index), remote_log in delta.changed_remote_logs.items():
             partition = self._partitions.find_by_id(topic_id, index)
             if partition is not None:
-                self._apply(partition, copies)
+                self._apply(partition, remote_log)
 
-    def _apply(self, partition: Partition, copies: RemoteLog) -> None:
-        partition.copies_changed(copies.start_offset, copies.end_offset)
-        partition.delete_below(copies.log_start_offset)
+    def _apply(self, partition: Partition, remote_log: RemoteLog) -> None:
+        partition.remote_range_changed(remote_log.start_offset, remote_log.end_offset)
+        partition.delete_below(remote_log.log_start_offset)
 
     # --- work --------------------------------------------------------------------------------------------------
 
     async def check(self) -> None:
         """Start the work that is due."""
-        if not self._has_copies:
-            self._has_copies = await self._find_copies()
+        if not self._has_remote_segments:
+            self._has_remote_segments = await self._find_remote_segments()
         for count, partition in enumerate(list(self._partitions)):
-            copies = self.copies_of(partition)
-            if copies is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
+            remote_log = self.remote_log_of(partition)
+            if remote_log is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
                 # A follower that was behind may have reached the start of the log now.
-                partition.delete_below(copies.log_start_offset)
-                if self._has_copies and partition.is_leader and partition not in self._tasks:
+                partition.delete_below(remote_log.log_start_offset)
+                if self._has_remote_segments and partition.is_leader and partition not in self._tasks:
                     self._begin(partition)
             if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
 
-    async def _find_copies(self) -> bool:
+    async def _find_remote_segments(self) -> bool:
         image = self._publisher.image
         newest = (
-            object_key(topic_id, index, copies.segments[-1], LOG)
-            for (topic_id, index), copies in image.remote_logs.items()
-            if copies.segments and topic_id in image.topics_by_id
+            object_key(topic_id, index, remote_log.segments[-1], LOG)
+            for (topic_id, index), remote_log in image.remote_logs.items()
+            if remote_log.segments and topic_id in image.topics_by_id
         )
-        sought = list(islice(newest, COPIES_SOUGHT))
+        sought = list(islice(newest, REMOTE_SEGMENTS_SOUGHT))
         try:
             for key in sought:
                 if await self._store.head(key) is not None:
@@ -174,8 +174,8 @@ class Tiering:
                     "no segment is copied, or deleted from this disk, until the object store responds: %s", error
                 )
             return False
-        if sought and self._problem != COPIES_ARE_MISSING:
-            self._problem = COPIES_ARE_MISSING
+        if sought and self._problem != REMOTE_SEGMENTS_ARE_MISSING:
+            self._problem = REMOTE_SEGMENTS_ARE_MISSING
             logger.error(
                 "the object store has none of the copies that the cluster made, for example %s. So no segment is "
                 "copied, or deleted from this disk. Check rsm.config.url, and whether the folder is mounted. If the "
@@ -187,12 +187,12 @@ class Tiering:
     def _begin(self, partition: Partition) -> None:
         led = self._led.get(partition)
         if led is None or not led.leadership.is_current:
-            led = self._led[partition] = PartitionCopies(
+            led = self._led[partition] = RemoteLogMaintenance(
                 Leadership(partition, partition.leader_epoch),
                 store=self._store,
                 requests=self._requests,
                 copier=self._copier,
-                copies=lambda: self.copies_of(partition),
+                remote_log=lambda: self.remote_log_of(partition),
                 clock=self._clock,
                 check_interval_ms=self._config().remote_log_manager_task_interval_ms,
             )
@@ -202,7 +202,7 @@ class Tiering:
         self._tasks[partition] = task
         task.add_done_callback(lambda _: self._tasks.pop(partition, None))
 
-    async def _work(self, led: PartitionCopies) -> None:
+    async def _work(self, led: RemoteLogMaintenance) -> None:
         """Run all steps that are due. After an error, the next check continues."""
         try:
             while True:

@@ -20,7 +20,7 @@ from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.log import PartitionLog, producer_state
 from millstream.broker.log.batch_cleaning import CleanedTransactions
 from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.partition_directory import CopySource
+from millstream.broker.log.partition_directory import CatchUpSource
 from millstream.broker.log.producer_entry import NO_OFFSET, ProducedBatch, ProducerEntry
 from millstream.broker.log.producer_snapshot_format import EncodedProducers
 from millstream.broker.log.producer_state import ProducerStates
@@ -333,7 +333,7 @@ def uncommitted_records_are_stable(patch: pytest.MonkeyPatch) -> None:
 
 def new_replicas_copy_from_several_leaders(patch: pytest.MonkeyPatch) -> None:
     """They keep records that the second leader has compacted away. `test_new_replicas` uses this."""
-    patch.setattr(CopySource, "begin_copy", lambda source, leader_id: None)
+    patch.setattr(CatchUpSource, "begin_catch_up", lambda source, leader_id: None)
 
 
 def compaction_keeps_aborted_records(patch: pytest.MonkeyPatch) -> None:

@@ -9,7 +9,7 @@ from millstream.broker.admin.partition_metrics import tiering_families
 
 def test_metrics_count_what_is_in_the_object_store_and_what_is_not_copied_yet() -> None:
     with tiered_node() as node:
-        log, copies = node.partition.log, node.tiering.copies_of(node.partition)
+        log, copies = node.partition.log, node.tiering.remote_log_of(node.partition)
         node.tiering.counts.bytes[TOPIC] += 1000
         log.roll()
         page = "".join(tiering_families(node.tiering, [node.partition]))

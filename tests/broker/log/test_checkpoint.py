@@ -161,6 +161,6 @@ def test_shutdown_is_not_clean_when_the_last_checkpoint_never_ran() -> None:
 def test_new_file_still_needs_a_sync_when_it_was_created_during_a_checkpoint() -> None:
     node = LogOnDisk()
     changes = node.log.begin_checkpoint()
-    node.log.copy_source.begin_copy(2)
+    node.log.catch_up_source.begin_catch_up(2)
     node.log.finish_checkpoint(changes)
     assert [path.rpartition("/")[2] for path in node.log.new_files.paths] == ["copy-source"]

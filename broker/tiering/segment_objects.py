@@ -58,7 +58,7 @@ Chunk = tuple[str, int, int]
 
 
 @dataclass(frozen=True, slots=True)
-class CopiedSegment:
+class SegmentObjects:
     """A segment and the names of its objects. It implements `BatchFile`."""
 
     segment: RemoteSegment
@@ -66,7 +66,7 @@ class CopiedSegment:
     indexes_path: str
 
     @classmethod
-    def of(cls, topic_id: bytes, partition: int, segment: RemoteSegment) -> CopiedSegment:
+    def of(cls, topic_id: bytes, partition: int, segment: RemoteSegment) -> SegmentObjects:
         return cls(
             segment,
             object_key(topic_id, partition, segment, LOG),
@@ -78,7 +78,7 @@ class CopiedSegment:
         return self.segment.base_offset
 
 
-class CopiedSegments:
+class SegmentObjectReader:
     """All methods raise ObjectStoreError, and CorruptionError if an object is damaged."""
 
     def __init__(
@@ -103,19 +103,19 @@ class CopiedSegments:
         await self._indexes.close()
         await self._chunks.close()
 
-    async def indexes(self, copy: CopiedSegment) -> RemoteIndexes:
+    async def indexes(self, copy: SegmentObjects) -> RemoteIndexes:
         return await self._indexes.get((copy.indexes_path, copy.base_offset))
 
-    async def read_indexes(self, copy: CopiedSegment) -> SegmentIndexes:
+    async def read_indexes(self, copy: SegmentObjects) -> SegmentIndexes:
         """Read what the cache does not keep: leader epochs and producers."""
         return await self._read_indexes(copy.indexes_path)
 
-    def prefetch(self, copy: CopiedSegment) -> None:
+    def prefetch(self, copy: SegmentObjects) -> None:
         """A reader will soon begin this segment."""
         self._chunks.prefetch(self._chunk(copy, 0))
 
     async def read(
-        self, copy: CopiedSegment, offset: int, max_bytes: int, end_offset: int, *, at_least_one_batch: bool
+        self, copy: SegmentObjects, offset: int, max_bytes: int, end_offset: int, *, at_least_one_batch: bool
     ) -> tuple[bytes | memoryview, int]:
         """Returns whole batches from the one that contains `offset`, up to `end_offset`, and the next offset.
 
@@ -137,7 +137,7 @@ class CopiedSegments:
         # A view, unless it would keep much more data in memory than it shows.
         return data[:size] if size > self._chunk_bytes // 2 else bytes(data[:size]), next_offset
 
-    async def position_of(self, copy: CopiedSegment, offset: int) -> int:
+    async def position_of(self, copy: SegmentObjects, offset: int) -> int:
         """Returns the position of the first batch that ends at or after `offset`, or the size of the file."""
         known = self._positions.get((copy.log_path, offset))
         if known is not None:
@@ -154,13 +154,13 @@ class CopiedSegments:
             position += end
         return position
 
-    async def batch_at(self, copy: CopiedSegment, position: int) -> tuple[BatchHeader, memoryview]:
+    async def batch_at(self, copy: SegmentObjects, position: int) -> tuple[BatchHeader, memoryview]:
         """Returns the whole batch that begins at `position`."""
         window = await self._read_bytes(copy, position, min(SCAN_BYTES, copy.segment.size_bytes - position))
         _, header = next(_headers(window, copy, position))
         return header, await self._read_bytes(copy, position, header.size_bytes)
 
-    async def _read_bytes(self, copy: CopiedSegment, position: int, length: int) -> memoryview:
+    async def _read_bytes(self, copy: SegmentObjects, position: int, length: int) -> memoryview:
         end = position + length
         if not length or end > copy.segment.size_bytes:
             raise CorruptionError(f"{copy.log_path} is damaged: a batch at byte {position} has {length} bytes")
@@ -174,12 +174,12 @@ class CopiedSegments:
             parts.append(memoryview(await self._chunks.get(chunk))[max(position - start, 0) : end - start])
         return parts[0] if len(parts) == 1 else memoryview(b"".join(parts))
 
-    def _remember(self, copy: CopiedSegment, offset: int, position: int) -> None:
+    def _remember(self, copy: SegmentObjects, offset: int, position: int) -> None:
         self._positions[copy.log_path, offset] = position
         if len(self._positions) > POSITIONS_KEPT:
             self._positions.popitem(last=False)
 
-    def _read_ahead(self, copy: CopiedSegment, position: int) -> None:
+    def _read_ahead(self, copy: SegmentObjects, position: int) -> None:
         if self._chunks.pending_count >= LOADS_MAX:
             return
         first = position // self._chunk_bytes
@@ -187,7 +187,7 @@ class CopiedSegments:
         for number in range(first, min(first + CHUNKS_AHEAD, last + 1)):
             self._chunks.prefetch(self._chunk(copy, number))
 
-    def _chunk(self, copy: CopiedSegment, number: int) -> Chunk:
+    def _chunk(self, copy: SegmentObjects, number: int) -> Chunk:
         start = number * self._chunk_bytes
         return copy.log_path, start, min(start + self._chunk_bytes, copy.segment.size_bytes)
 
@@ -224,7 +224,7 @@ def _size_of_indexes(indexes: RemoteIndexes) -> int:
     return indexes.size_bytes
 
 
-def _headers(window: memoryview, copy: CopiedSegment, position: int) -> Iterator[tuple[int, BatchHeader]]:
+def _headers(window: memoryview, copy: SegmentObjects, position: int) -> Iterator[tuple[int, BatchHeader]]:
     """Yields the headers of the batches in `window`, which begins at `position` of the file. There is at least one."""
     at = 0
     try:

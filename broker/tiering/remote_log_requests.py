@@ -41,7 +41,7 @@ class Leadership:
         return self.partition.is_leader and self.partition.leader_epoch == self.leader_epoch
 
 
-class CopyRequests:
+class RemoteLogRequests:
     """All methods return when the metadata of this broker has the change. They raise KafkaError.
 
     After an error, the change may have been made. The metadata will show it."""

@@ -13,7 +13,7 @@ from support.processes.data_node import DataNode, data_node
 from millstream.broker.metadata import METADATA_VERSION
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
-from millstream.broker.partition import CopiedRecords, Partition
+from millstream.broker.partition import MirroredRecords, Partition
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
@@ -67,7 +67,7 @@ def fetcher_of(node: DataNode, leader: Leader) -> Fetcher:
         limits=lambda: LIMITS,
         write_out=node.partitions.write_out,
         loop=asyncio.get_running_loop(),
-        copied_records_of=partial(CopiedRecords, host=node.partitions),
+        mirrored_records_of=partial(MirroredRecords, host=node.partitions),
     )
 
 

@@ -19,7 +19,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
 
 
-class CopyHost(WriterHost, Protocol):
+class MirroredHost(WriterHost, Protocol):
     """What the records need from their node. `PartitionTable` implements it."""
 
     def schedule_write(self, partition: Partition) -> None: ...
@@ -34,10 +34,10 @@ class UnsyncedRange(NamedTuple):
     end: int
 
 
-class CopiedRecords:
+class MirroredRecords:
     __slots__ = ("_appended_end", "_host", "_partition", "_unjournalled_bytes")
 
-    def __init__(self, partition: Partition, host: CopyHost) -> None:
+    def __init__(self, partition: Partition, host: MirroredHost) -> None:
         self._partition = partition
         self._host = host
         self._unjournalled_bytes = 0
