@@ -18,6 +18,7 @@ from dataclasses import replace
 
 from millstream.broker.log.batch_cleaning import MEMORY_BYTES_DEFAULT
 from millstream.broker.log.compaction import Cleanable, Compaction, cleanable
+from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.broker.log.partition_log import PartitionLog
@@ -105,7 +106,7 @@ class LogCleaner:
         if log.is_closed or (compaction is not None and compaction.is_outdated):
             return  # its files changed while they were read: not a failure
         if isinstance(error, DamageFound):
-            log.record_damage(error.segment, error.damage)
+            report_damage(log, error.segment, error.damage)
             return
         if log.segments.damaged:
             return  # a check has found it in the meantime

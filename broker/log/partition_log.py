@@ -25,13 +25,14 @@ Everything runs on the event loop, except `finish_checkpoint` and the work on `L
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import reading
 from millstream.broker.log.appending import LogAppender
+from millstream.broker.log.damage_reports import report_failed_read
 from millstream.broker.log.disk import Buffer, Disk, LogDisk
 from millstream.broker.log.idle_producers import ProducerLimit
 from millstream.broker.log.indexes import AbortedTransaction
@@ -47,8 +48,8 @@ from millstream.broker.log.producer_state import ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset
 from millstream.broker.log.recovery_point import OffsetFiles, RecoveryPoint
 from millstream.broker.log.retention import expired_segments, must_be_copied
-from millstream.broker.log.segment import Damage, KnownDamage, Segment, offsets_text
-from millstream.broker.log.segment_check import has_damaged_header, is_unreadable
+from millstream.broker.log.segment import Segment
+from millstream.broker.log.segment_check import has_damaged_header
 from millstream.broker.log.stored_slices import NEVER_STORED
 from millstream.broker.log.synced_entries import SegmentSync
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -506,7 +507,7 @@ class PartitionLog:
         try:
             read = reading.read(self.segments, offset, max_bytes, end_offset, at_least_one_batch, stored_bytes_min)
         except StorageError as error:
-            raise self._read_failed(offset, error) from error
+            raise report_failed_read(self, offset, error) from error
         if read.end_offset <= offset and at_least_one_batch and end_offset == self.written_end_offset:
             self.suspect(offset)  # the next batch claims offsets that it cannot have
         return read
@@ -521,17 +522,8 @@ class PartitionLog:
             if (read.records or is_expected) and has_damaged_header(self, offset, read):
                 raise CorruptionError("a batch has a wrong base offset or leader epoch")
         except StorageError as error:
-            raise self._read_failed(offset, error) from error
+            raise report_failed_read(self, offset, error) from error
         return read
-
-    def _read_failed(self, offset: int, error: StorageError) -> KafkaError:
-        is_damaged = isinstance(error, CorruptionError)
-        if not isinstance(error, KnownDamage):
-            logger.error("cannot read %s at offset %d: %s", self, offset, error)
-            if is_damaged or is_unreadable(error):
-                self.suspect(offset)
-        code = ErrorCode.CORRUPT_MESSAGE if is_damaged else ErrorCode.KAFKA_STORAGE_ERROR
-        return KafkaError(code, f"{self} cannot be read at offset {offset}: {error}")
 
     def offset_for_timestamp(self, timestamp: int, *, max_offset: int) -> TimestampOffset | None:
         """Returns the first record below `max_offset` whose timestamp is at least `timestamp`."""
@@ -558,33 +550,10 @@ class PartitionLog:
         """Returns the exclusive end offset of the written records in segment `index`."""
         return self.segments[index + 1].base_offset if index + 1 < len(self.segments) else self.written_end_offset
 
-    # --- damage ----------------------------------------------------------------------------------------------------
-
     def suspect(self, offset: int) -> None:
         """Have the segment with this offset checked soon."""
         if self.on_damage is not None:
             self.on_damage(self, offset)
-
-    def record_damage(self, segment: Segment, damage: Sequence[Damage]) -> None:
-        """A check of `segment` has found this damage, or none."""
-        if tuple(damage) == segment.damage:
-            return
-        if damage:
-            logger.error(
-                "%s: found damaged bytes in %s, from byte %d on. The offsets %s are not sent until they are repaired",
-                self,
-                segment.log_path,
-                damage[0].position,
-                offsets_text(damage),
-            )
-        else:
-            logger.warning("%s: %s is intact again", self, segment.log_path)
-        try:
-            self.segments.set_damage(segment, damage)
-        except StorageError as error:
-            logger.error("%s; after a restart, only the next check finds out whether %s is damaged", error, self)
-        if damage:
-            self.suspect(damage[0].start_offset)
 
     # --- producers and transactions ----------------------------------------------------------------------------------
 

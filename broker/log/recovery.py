@@ -18,6 +18,7 @@ from __future__ import annotations
 from itertools import pairwise
 
 from millstream.broker.log.compaction_swap import finish_or_undo_swaps
+from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
@@ -155,7 +156,7 @@ def _check_marked(log: PartitionLog, marked: set[int]) -> None:
     """`marked` are the base offsets of the segments that were damaged. They may be intact again."""
     for segment in log.segments:
         if segment.base_offset in marked:
-            log.record_damage(segment, SegmentCheck(ExpectedSegment.of(log, segment)).run(log.disk))
+            report_damage(log, segment, SegmentCheck(ExpectedSegment.of(log, segment)).run(log.disk))
     for base_offset in marked - {segment.base_offset for segment in log.segments.damaged}:
         log.disk.remove(segment_stem(log.directory, base_offset) + MARKER_SUFFIX)
 

@@ -15,7 +15,6 @@ batch stays within a gap that compaction has left.
 
 from __future__ import annotations
 
-import errno
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
@@ -25,6 +24,7 @@ from struct import Struct
 from typing import Protocol
 
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.log.damage_reports import is_unreadable, report_damage
 from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.log_config import LogConfig
@@ -63,7 +63,7 @@ class CheckedLog(Protocol):
 
     def segment_end_offset(self, index: int) -> int: ...
 
-    def record_damage(self, segment: Segment, damage: Sequence[Damage]) -> None: ...
+    def suspect(self, offset: int) -> None: ...
 
 
 class DamageFound(CorruptionError):
@@ -292,10 +292,6 @@ def read_or_zeros(disk: Disk, path: str, length: int, position: int) -> bytes:
     return b"".join([read_or_zeros(disk, path, end - start, start) for start, end in zip(starts, ends, strict=True)])
 
 
-def is_unreadable(error: StorageError) -> bool:
-    return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO
-
-
 def is_one_header_byte_damaged(batch: memoryview, crc: int) -> bool:
     """Whether a batch would have the checksum `crc` if one byte of its header were different.
 
@@ -355,7 +351,7 @@ async def check_segment(
                 await after_step(check.position - position)
     # Otherwise, a faster check has read these bytes later than this one.
     if is_current() and segment.damage == known:
-        log.record_damage(segment, check.damage)
+        report_damage(log, segment, check.damage)
     return is_current()
 
 

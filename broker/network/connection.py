@@ -26,7 +26,7 @@ from typing import Any, Protocol, cast
 
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.flow_control import RequestBytes
-from millstream.broker.network.large_frame import LargeFrame, needs_own_buffer
+from millstream.broker.network.frames import FRAME_BYTES_MIN, PartialFrame, describe_invalid_size
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
@@ -42,8 +42,6 @@ _unpack_size = struct.Struct(">i").unpack_from
 REQUESTS_IN_FLIGHT_MAX = 1000
 # Received requests that cannot start before earlier ones are answered. Together they may have `frame_bytes_max` bytes.
 FRAMES_WAITING_MAX = 64
-# The smallest request is a header without a client id: API key, version, correlation id.
-FRAME_BYTES_MIN = 8
 # Responses that the client has not read yet.
 UNREAD_BYTES_MAX = 4 * 1024 * 1024
 
@@ -95,11 +93,7 @@ class Connection(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         # After `close`: the transport, until the client has read the last responses.
         self._closing: asyncio.Transport | None = None
-        # The pieces of a partially received frame. They are joined once, when the frame is complete. A large frame has
-        # one buffer of its full size instead. All of it counts towards the memory limit at once.
-        self._partial: list[bytes | bytearray] = []
-        self._partial_bytes = 0
-        self._partial_bytes_wanted = 4
+        self._partial = PartialFrame()
         # Frames that cannot start yet: (received data, start and end of the frame in it).
         self._waiting: deque[tuple[bytes | bytearray, int, int]] = deque()
         self._waiting_bytes = 0
@@ -145,10 +139,9 @@ class Connection(asyncio.Protocol):
         self._transport = self._closing = None
         if self._unmuting is not None:
             self._unmuting.cancel()
-        held_bytes = self._partial_bytes + self._waiting_bytes
-        self._partial.clear()
+        held_bytes = self._partial.release() + self._waiting_bytes
         self._waiting.clear()
-        self._partial_bytes = self._waiting_bytes = 0
+        self._waiting_bytes = 0
         self._unsent = ()
         request_bytes = self.dispatcher.request_bytes
         request_bytes.leave(self)
@@ -168,7 +161,7 @@ class Connection(asyncio.Protocol):
         self.is_active = True
         end, dispatcher = len(data), self.dispatcher
         if (
-            not (self._in_flight or self._partial or self._waiting or self._reading_paused or self._unsent)
+            not (self._in_flight or self._partial.held_bytes or self._waiting or self._reading_paused or self._unsent)
             and FRAME_BYTES_MIN + 4 <= end <= self.listener.frame_bytes_max
             and _unpack_size(data)[0] == end - 4
             and self._transport is not None
@@ -180,25 +173,29 @@ class Connection(asyncio.Protocol):
             self._split_frames(data)
 
     def _split_frames(self, data: bytes) -> None:
-        if self._partial:
-            data = self._joined_to_partial(data)
+        partial, request_bytes = self._partial, self.dispatcher.request_bytes
+        if partial.held_bytes:
+            received_bytes, data = len(data), partial.add(data)
+            request_bytes.take(received_bytes)
             if not data:
+                self._use_own_buffer_if_large()
                 return
         position, end = 0, len(data)
         while end - position >= 4:
             (size,) = _unpack_size(data, position)
             if not FRAME_BYTES_MIN <= size <= self.listener.frame_bytes_max:
-                self._refuse_frame(size)
+                self.close_with_warning(describe_invalid_size(size, self.listener.frame_bytes_max))
                 return
             start = position + 4
             if end - start < size:
                 break
             position = start + size
             self._frame_received(data, start, position)
-        gathered_bytes, self._partial_bytes = self._partial_bytes, 0
+        gathered_bytes = partial.release() if partial.held_bytes else 0
         if position < end:
-            self._keep_rest(data, position)
-        request_bytes = self.dispatcher.request_bytes
+            partial.begin(data[position:])
+            request_bytes.take(end - position)
+            self._use_own_buffer_if_large()
         if gathered_bytes:
             # Not earlier: the same bytes have just been counted again, as requests or as the next partial frame.
             # Releasing them first could resume all connections for a moment.
@@ -215,7 +212,7 @@ class Connection(asyncio.Protocol):
     def large_frame_received(self, data: bytearray) -> None:
         """`data` is the complete frame, beginning with its size field."""
         self._read_by(self)
-        self._partial, self._partial_bytes = [], 0
+        self._partial.release()
         self._frame_received(data, 4, len(data))
         self.dispatcher.request_bytes.give_back(len(data))
         self._pause_or_resume_reading()
@@ -245,35 +242,12 @@ class Connection(asyncio.Protocol):
 
     # --- requests ----------------------------------------------------------------------------------------------
 
-    def _joined_to_partial(self, data: bytes) -> bytes:
-        """Append to the partial frame. Returns it and all data behind it, or nothing while it is incomplete."""
-        self._partial.append(data)
-        self._partial_bytes += len(data)
-        self.dispatcher.request_bytes.take(len(data))
-        if self._partial_bytes < self._partial_bytes_wanted:
-            self._use_own_buffer_if_large()
-            return b""
-        data = b"".join(self._partial)
-        self._partial.clear()
-        return data
-
-    def _keep_rest(self, data: bytes, position: int) -> None:
-        rest = data[position:]
-        self._partial = [rest]
-        self._partial_bytes = len(rest)
-        self.dispatcher.request_bytes.take(len(rest))
-        self._partial_bytes_wanted = 4 + _unpack_size(rest)[0] if len(rest) >= 4 else 4
-        self._use_own_buffer_if_large()
-
     def _use_own_buffer_if_large(self) -> None:
         """Receive the rest of a large frame directly into a buffer for the whole frame, if there is memory for it."""
-        frame_bytes, missing_bytes = self._partial_bytes_wanted, self._partial_bytes_wanted - self._partial_bytes
-        if needs_own_buffer(frame_bytes, self._partial_bytes) and self.dispatcher.request_bytes.has_capacity(
-            missing_bytes
-        ):
-            large_frame = LargeFrame(self, frame_bytes, self._partial)
-            self._partial, self._partial_bytes = [large_frame.buffer], frame_bytes
-            self.dispatcher.request_bytes.take(missing_bytes)
+        more_bytes, request_bytes = self._partial.bytes_for_own_buffer(), self.dispatcher.request_bytes
+        if more_bytes and request_bytes.has_capacity(more_bytes):
+            large_frame = self._partial.move_to_own_buffer(self)
+            request_bytes.take(more_bytes)
             self._read_by(large_frame)
 
     def _read_by(self, protocol: asyncio.BaseProtocol) -> None:
@@ -283,13 +257,6 @@ class Connection(asyncio.Protocol):
             self._transport.set_protocol(protocol)
             if not self._reading_paused:
                 self._transport.resume_reading()
-
-    def _refuse_frame(self, size: int) -> None:
-        self.close_with_warning(
-            describe_tls_hello(size)
-            or f"a request of {size} bytes is outside {FRAME_BYTES_MIN}..{self.listener.frame_bytes_max} "
-            "(socket.request.max.bytes); is the client speaking Kafka's protocol?",
-        )
 
     def _frame_received(self, data: bytes | bytearray, start: int, end: int) -> None:
         if not self._waiting and self._may_start(data, start):
@@ -376,7 +343,7 @@ class Connection(asyncio.Protocol):
     @property
     def stalled_bytes(self) -> int:
         """Bytes that no response can release (see flow_control.py)."""
-        return self._partial_bytes if self._client_reads else self._partial_bytes + self._waiting_bytes
+        return self._partial.held_bytes + (0 if self._client_reads else self._waiting_bytes)
 
     def memory_changed(self) -> None:
         self._pause_or_resume_reading()
@@ -540,11 +507,3 @@ class Connection(asyncio.Protocol):
 def client_host(address: tuple[Any, ...] | None) -> str:
     # A listener for IPv4 and IPv6 reports an IPv4 client as ::ffff:a.b.c.d.
     return str(address[0]).removeprefix("::ffff:") if address else "unknown"
-
-
-def describe_tls_hello(size: int) -> str:
-    """Why the first four bytes of a client are not a valid size, if they begin a TLS handshake. Otherwise ""."""
-    # Record type 22, protocol version 3.x.
-    if size >> 16 != 0x1603:
-        return ""
-    return "the client uses TLS, but this listener does not: set security.protocol in the client, or use another port"

@@ -25,8 +25,9 @@ from functools import partial
 from typing import cast
 
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.network.connection import FRAME_BYTES_MIN, Connection, describe_tls_hello
+from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher, error_response
+from millstream.broker.network.frames import FRAME_BYTES_MIN, describe_tls_hello
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.login_rules import LoginRules, identify
 from millstream.broker.network.pending_response import PendingResponse

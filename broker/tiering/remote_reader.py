@@ -52,11 +52,11 @@ class RemoteReader:
         store: ObjectStore,
         *,
         config: Callable[[], BrokerConfig],
-        copies_of: Callable[[Partition], RemoteLog],
+        remote_log_of: Callable[[Partition], RemoteLog],
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
-        """`copies_of` returns what the metadata says. Segments are read in chunks of `chunk_bytes`."""
-        self._log_of = copies_of
+        """`remote_log_of` returns what the metadata says. Segments are read in chunks of `chunk_bytes`."""
+        self._log_of = remote_log_of
         self._objects = SegmentObjectReader(
             store,
             at_once_max=lambda: config().remote_log_reader_threads,

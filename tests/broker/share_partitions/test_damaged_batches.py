@@ -6,6 +6,7 @@ from support.share_groups.states import GROUP, PARTITION
 
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import Damage
+from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.request import internal_session
 from millstream.broker.share_partitions.fetch import DAMAGE_WAIT_MS, FetchCall
 from millstream.broker.share_partitions.record_locks import REJECT, Acknowledgement
@@ -73,13 +74,13 @@ def test_damage_that_no_check_has_found_is_reported_and_its_records_come_after_t
 def test_records_before_a_known_damage_are_delivered():
     queue = Queue()
     damage = Damage(queue.position, queue.position + queue.header.size_bytes, DAMAGED, DAMAGED + RECORDS)
-    queue.log.record_damage(queue.log.active, [damage])
+    report_damage(queue.log, queue.log.active, [damage])
 
     assert queue.take() == list(range(DAMAGED))
     with pytest.raises(KafkaError):
         queue.take()
 
-    queue.log.record_damage(queue.log.active, [])
+    report_damage(queue.log, queue.log.active, [])
     assert queue.take() == list(range(DAMAGED, END))
 
 

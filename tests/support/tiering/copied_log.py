@@ -32,7 +32,7 @@ class CopiedLog:
         host = StandaloneHost(PageCache(loop=loop), lambda partition: None)
         self.partition = Partition(on_disk.log, host, high_watermark=on_disk.log.log_end_offset)
         self.reader = RemoteReader(
-            self.store, config=lambda: config, copies_of=lambda partition: self.copies, chunk_bytes=CHUNK_BYTES
+            self.store, config=lambda: config, remote_log_of=lambda partition: self.copies, chunk_bytes=CHUNK_BYTES
         )
 
     def copy(self) -> None:

@@ -1,0 +1,61 @@
+"""Reports of damage that a read or a check has found. `segment_check.py` checks, and `replication/` repairs."""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Sequence
+from typing import Protocol
+
+from millstream.broker.log.log_segments import LogSegments
+from millstream.broker.log.segment import Damage, KnownDamage, Segment, offsets_text
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.wal import CorruptionError, StorageError
+
+logger = logging.getLogger(__name__)
+
+
+class DamagedLog(Protocol):
+    """What a report needs from its log. `PartitionLog` implements it."""
+
+    segments: LogSegments
+
+    def suspect(self, offset: int) -> None: ...
+
+
+def report_failed_read(log: DamagedLog, offset: int, error: StorageError) -> KafkaError:
+    """Returns the error for the client."""
+    is_damaged = isinstance(error, CorruptionError)
+    if not isinstance(error, KnownDamage):
+        logger.error("cannot read %s at offset %d: %s", log, offset, error)
+        if is_damaged or is_unreadable(error):
+            log.suspect(offset)
+    code = ErrorCode.CORRUPT_MESSAGE if is_damaged else ErrorCode.KAFKA_STORAGE_ERROR
+    return KafkaError(code, f"{log} cannot be read at offset {offset}: {error}")
+
+
+def report_damage(log: DamagedLog, segment: Segment, damage: Sequence[Damage]) -> None:
+    """A check of `segment` has found this damage, or none."""
+    if tuple(damage) == segment.damage:
+        return
+    if damage:
+        logger.error(
+            "%s: found damaged bytes in %s, from byte %d on. The offsets %s are not sent until they are repaired",
+            log,
+            segment.log_path,
+            damage[0].position,
+            offsets_text(damage),
+        )
+    else:
+        logger.warning("%s: %s is intact again", log, segment.log_path)
+    try:
+        log.segments.set_damage(segment, damage)
+    except StorageError as error:
+        logger.error("%s; after a restart, only the next check finds out whether %s is damaged", error, log)
+    if damage:
+        log.suspect(damage[0].start_offset)
+
+
+def is_unreadable(error: StorageError) -> bool:
+    """Whether the disk could not read the bytes, which counts as damage."""
+    return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO
