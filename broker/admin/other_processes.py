@@ -9,9 +9,11 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
+from http import HTTPStatus
 
 from millstream.broker.admin.page_slices import PageSlices
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.network.http_client import exchange
 
 HOST = "127.0.0.1"
 TIMEOUT_S = 5.0
@@ -96,20 +98,11 @@ async def _get(port: int, path: str) -> tuple[bool, bytes]:
     """Whether the answer is positive, and its content. A process that does not answer counts as a negative answer."""
     if port < 0:
         return False, json.dumps({"reason": "it is starting, or could not start"}).encode()
-    parts: list[bytes] = []
-    size = 0
     try:
         async with asyncio.timeout(TIMEOUT_S):
-            reader, writer = await asyncio.open_connection(HOST, port)
-            try:
-                # With this version, the content ends with the connection.
-                writer.write(f"GET {path} HTTP/1.0\r\nHost: {HOST}\r\n\r\n".encode())
-                while (part := await reader.read(64 * 1024)) and size < PAGE_BYTES_MAX:
-                    parts.append(part)
-                    size += len(part)
-            finally:
-                writer.close()
+            status, content = await exchange(
+                (HOST, port), "GET", path, headers={"Host": HOST}, response_bytes_max=PAGE_BYTES_MAX
+            )
     except (OSError, TimeoutError):
         return False, b""
-    head, _, content = b"".join(parts).partition(b"\r\n\r\n")
-    return head.split(b" ", 2)[1:2] == [b"200"], content
+    return status == HTTPStatus.OK, content

@@ -1,7 +1,8 @@
 """Reads the parts of DER (X.690) that certificates and key stores need, and the subject of a certificate.
 
 Principals are compared with those in ACLs as text, so the subject must have exactly the form of Java's
-`X500Principal.getName()`, which is based on RFC 2253.
+`X500Principal.getName()`, which is based on RFC 2253. That form needs the encoded bytes of values, which
+`cryptography` does not return. That library also refuses some certificates that OpenSSL and Java accept.
 """
 
 from __future__ import annotations

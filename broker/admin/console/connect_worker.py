@@ -12,11 +12,10 @@ from http import HTTPStatus
 from typing import Any, TypeVar
 from urllib.parse import unquote, urlsplit
 
-import h11
+from millstream.broker.network.http_client import exchange
 
 RESPONSE_BYTES_MAX = 16 * 1024 * 1024
 REQUESTS_MAX = 4
-PART_BYTES = 64 * 1024
 REBALANCE_PAUSE_S = 0.25
 # Workers send this refusal with status 500, and their other refusals during a rebalance with 409.
 _REBALANCE_EXPECTED = "because a rebalance is expected"
@@ -61,7 +60,7 @@ class Worker:
             self._port = 0  # no worker has this port, so its page says that it cannot be reached
         self._path = parts.path.rstrip("/")
         self.name = parts.netloc + self._path
-        self._headers = {"Host": parts.netloc, "Accept": "application/json", "Connection": "close"}
+        self._headers = {"Host": parts.netloc, "Accept": "application/json", "Content-Type": "application/json"}
         if login:
             user, _, password = login.partition(":")
             encoded = b64encode(f"{unquote(user)}:{unquote(password)}".encode()).decode()
@@ -93,7 +92,7 @@ class Worker:
                 status, content = await self._exchange(method, self._path + path, sent)
         except TimeoutError:
             raise WorkerError(f"did not answer within {timeout_s:.0f} seconds") from None
-        except (OSError, h11.RemoteProtocolError) as error:
+        except OSError as error:
             reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
             raise WorkerError(f"cannot be reached: {reason}") from None
         try:
@@ -115,32 +114,15 @@ class Worker:
     async def _exchange(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
         # Reading the certificate authorities takes longer than clients should wait.
         tls = await asyncio.to_thread(ssl.create_default_context) if self._is_encrypted else None
-        reader, writer = await asyncio.open_connection(self._host, self._port, ssl=tls)
-        try:
-            protocol = h11.Connection(h11.CLIENT)
-            headers = [*self._headers.items(), ("Content-Type", "application/json"), ("Content-Length", str(len(body)))]
-            events = (
-                h11.Request(method=method, target=path, headers=headers),
-                *((h11.Data(data=body),) if body else ()),
-                h11.EndOfMessage(),
-            )
-            writer.write(b"".join([protocol.send(event) or b"" for event in events]))
-            status, parts, size = 0, [], 0
-            while True:
-                event = protocol.next_event()
-                if event is h11.NEED_DATA:
-                    protocol.receive_data(await reader.read(PART_BYTES))
-                elif isinstance(event, h11.Response):
-                    status = event.status_code
-                elif isinstance(event, h11.Data):
-                    parts.append(bytes(event.data))
-                    size += len(event.data)
-                    if size > RESPONSE_BYTES_MAX:
-                        raise OSError(None, "the response is too large")
-                elif isinstance(event, h11.EndOfMessage | h11.ConnectionClosed):
-                    return status, b"".join(parts)
-        finally:
-            writer.close()
+        return await exchange(
+            (self._host, self._port),
+            method,
+            path,
+            headers=self._headers,
+            response_bytes_max=RESPONSE_BYTES_MAX,
+            body=body,
+            tls=tls,
+        )
 
 
 def masked(text: str) -> str:

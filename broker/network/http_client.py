@@ -1,0 +1,61 @@
+"""One HTTP request from the event loop, on a connection of its own. The caller limits its time."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+import h11
+
+if TYPE_CHECKING:
+    import ssl
+
+PART_BYTES = 64 * 1024
+
+
+async def exchange(
+    address: tuple[str, int],
+    method: str,
+    path: str,
+    *,
+    headers: Mapping[str, str],
+    response_bytes_max: int,
+    body: bytes = b"",
+    tls: ssl.SSLContext | None = None,
+) -> tuple[int, bytes]:
+    """Returns the status and the content of the response. `headers` must have the host.
+
+    Raises OSError, also if the response is too large, incomplete or not HTTP."""
+    reader, writer = await asyncio.open_connection(*address, ssl=tls)
+    try:
+        protocol = h11.Connection(h11.CLIENT)
+        all_headers = [*headers.items(), ("Connection", "close"), ("Content-Length", str(len(body)))]
+        events = (
+            h11.Request(method=method, target=path, headers=all_headers),
+            *((h11.Data(data=body),) if body else ()),
+            h11.EndOfMessage(),
+        )
+        writer.write(b"".join([protocol.send(event) or b"" for event in events]))
+        return await _receive(reader, protocol, response_bytes_max)
+    except h11.RemoteProtocolError as error:
+        raise OSError(None, str(error)) from None
+    finally:
+        writer.close()
+
+
+async def _receive(reader: asyncio.StreamReader, protocol: h11.Connection, bytes_max: int) -> tuple[int, bytes]:
+    status, parts, size = 0, [], 0
+    while True:
+        event = protocol.next_event()
+        if event is h11.NEED_DATA:
+            protocol.receive_data(await reader.read(PART_BYTES))
+        elif isinstance(event, h11.Response):
+            status = event.status_code
+        elif isinstance(event, h11.Data):
+            parts.append(bytes(event.data))
+            size += len(event.data)
+            if size > bytes_max:
+                raise OSError(None, "the response is too large")
+        elif isinstance(event, h11.EndOfMessage | h11.ConnectionClosed):
+            return status, b"".join(parts)
