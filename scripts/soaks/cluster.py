@@ -1,16 +1,15 @@
-#!/usr/bin/env python3
 """Runs the cluster simulation with many more seeds than the tests.
 
-    scripts/soak_cluster.py --minutes 10                            run new seeds for 10 minutes
-    scripts/soak_cluster.py --first-seed 41207 --seeds 1 --verbose  repeat one seed, with the logs of its brokers
-    scripts/soak_cluster.py --transactions                          run transactional producers and their consumers
-    scripts/soak_cluster.py --users                                 revoke the permissions of users who write
-    scripts/soak_cluster.py --groups                                run the members of a consumer group
-    scripts/soak_cluster.py --sharing                               run the members of a share group
-    scripts/soak_cluster.py --queues                                run the workers of a queue with delays
-    scripts/soak_cluster.py --tiered                                move old segments to an object store
-    scripts/soak_cluster.py --mirrors                               copy a topic from another cluster, and take it over
-    scripts/soak_cluster.py --operator                              lose, restore and exchange files of stopped nodes
+    scripts/soak cluster --minutes 10                            run new seeds for 10 minutes
+    scripts/soak cluster --first-seed 41207 --seeds 1 --verbose  repeat one seed, with the logs of its brokers
+    scripts/soak cluster --transactions                          run transactional producers and their consumers
+    scripts/soak cluster --users                                 revoke the permissions of users who write
+    scripts/soak cluster --groups                                run the members of a consumer group
+    scripts/soak cluster --sharing                               run the members of a share group
+    scripts/soak cluster --queues                                run the workers of a queue with delays
+    scripts/soak cluster --tiered                                move old segments to an object store
+    scripts/soak cluster --mirrors                               copy a topic from another cluster, and take it over
+    scripts/soak cluster --operator                              lose, restore and exchange files of stopped nodes
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -20,23 +19,18 @@ tests/simulation/test_cluster_scenarios.py.
 
 from __future__ import annotations
 
-import sys
 from functools import partial
-from pathlib import Path
 
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
-
-from simulation.consumer_groups import GROUP_SETTINGS, start_group_members  # noqa: E402
-from simulation.mirrored_topics import start_mirror_clients  # noqa: E402
-from simulation.operator_scenario import run_operator_seed  # noqa: E402
-from simulation.scenario import run_cluster_seed  # noqa: E402
-from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers  # noqa: E402
-from simulation.soak import soak  # noqa: E402
-from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients  # noqa: E402
-from simulation.transactional_workload import start_transactional_clients  # noqa: E402
-from simulation.users import SECURE_SETTINGS, start_users  # noqa: E402
-from simulation.workload import start_clients  # noqa: E402
+from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
+from simulation.mirrored_topics import start_mirror_clients
+from simulation.operator_scenario import run_operator_seed
+from simulation.scenario import run_cluster_seed
+from simulation.share_groups import SHARE_SETTINGS, start_share_members, start_workers
+from simulation.soak import soak
+from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
+from simulation.transactional_workload import start_transactional_clients
+from simulation.users import SECURE_SETTINGS, start_users
+from simulation.workload import start_clients
 
 
 def run_seed(

@@ -1,9 +1,8 @@
-#!/usr/bin/env python3
 """Kills programs with exactly-once delivery more often than the tests, and checks that every record arrives once.
 
-    scripts/soak_exactly_once.py                          all programs, 10 kills each
-    scripts/soak_exactly_once.py streams flink --kills 50
-    scripts/soak_exactly_once.py franz-go                 all of its tests with transactions, with 500,000 records
+    scripts/soak exactly-once                          all programs, 10 kills each
+    scripts/soak exactly-once streams flink --kills 50
+    scripts/soak exactly-once franz-go                 all of its tests with transactions, with 500,000 records
 
 The first failure ends the run with exit code 1. The directory of the broker and the program is then kept.
 """
@@ -12,19 +11,15 @@ from __future__ import annotations
 
 import argparse
 import shutil
-import sys
 import tempfile
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
-
-from support.processes.broker_process import BrokerProcess  # noqa: E402
-from support.processes.cluster_process import ClusterProcess  # noqa: E402
-from support.toolchains import exactly_once  # noqa: E402
-from support.toolchains.programs import StartProgram, killed_at_the_end  # noqa: E402
+from support.processes.broker_process import BrokerProcess
+from support.processes.cluster_process import ClusterProcess
+from support.toolchains import exactly_once
+from support.toolchains.programs import StartProgram, killed_at_the_end
 
 RECORDS_PER_KILL = 1000
 

@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Simulates crashes of the journal and the partition logs with many more seeds than the tests.
 
-    scripts/soak_log.py --minutes 10                  run new seeds for 10 minutes
-    scripts/soak_log.py --first-seed 41207 --seeds 1  repeat one seed, with the full traceback
+    scripts/soak log --minutes 10                  run new seeds for 10 minutes
+    scripts/soak log --first-seed 41207 --seeds 1  repeat one seed, with the full traceback
 
 Each seed crashes and restarts one data directory on a simulated disk several times (tests/support/log/scenario.py). A
 failing seed is printed and ends the run with exit code 1. Add it to SAFEGUARD_SEEDS in
@@ -12,14 +11,9 @@ tests/broker/log/test_crashes.py.
 from __future__ import annotations
 
 import logging
-import sys
-from pathlib import Path
 
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
-
-from simulation.soak import soak  # noqa: E402
-from support.log.scenario import run_checkpoint_steps_seed, run_log_seed, run_synced_seed  # noqa: E402
+from simulation.soak import soak
+from support.log.scenario import run_checkpoint_steps_seed, run_log_seed, run_synced_seed
 
 
 def run_seed(seed: int, *, lives: int, operations_max: int) -> int:

@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Sends millions of damaged requests to a node before login.
 
-    scripts/soak_login.py --frames 10000000 --connections 200000
-    scripts/soak_login.py --frames 100000 --connections 0 --seed 7     repeat the frames of a seed
+    scripts/soak login --frames 10000000 --connections 200000
+    scripts/soak login --frames 100000 --connections 0 --seed 7     repeat the frames of a seed
 
 `--connections` are real ones to a node in its own process. Half of them are encrypted, some with a damaged handshake.
 Each sends all its frames at once, although the node may close the connection before it has read them.
@@ -23,10 +22,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
-
-from support.network.login_soak import Soaked, soak_in_memory, soak_sockets  # noqa: E402
+from support.network.login_soak import Soaked, soak_in_memory, soak_sockets
 
 FRAME_MS_MAX = 50.0
 GROWN_BYTES_MAX = 48 << 20

@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Kills nodes on both sides of a mirror under load, and checks that the copies equal their sources.
 
-    scripts/soak_mirror.py --seconds 200             three nodes on each side
-    scripts/soak_mirror.py --nodes 1 --seed 7        repeat the choices of a seed (not fully deterministic)
+    scripts/soak mirror --seconds 200             three nodes on each side
+    scripts/soak mirror --nodes 1 --seed 7        repeat the choices of a seed (not fully deterministic)
 
 Meanwhile, producers write plain, transactional and compacted records, and a group commits offsets. A second mirror
 copies a topic the other way, as a producer (`--to`). Afterwards:
@@ -19,22 +18,17 @@ from __future__ import annotations
 import argparse
 import logging
 import random
-import sys
 import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from pathlib import Path
 
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
+from confluent_kafka import KafkaException, TopicPartition
+from support.mirrors import QUICK, Mirrored, connected, end_offsets, stored_batches
+from support.processes.confluent import consumer, producer, read_partition
 
-from confluent_kafka import KafkaException, TopicPartition  # noqa: E402
-from support.mirrors import QUICK, Mirrored, connected, end_offsets, stored_batches  # noqa: E402
-from support.processes.confluent import consumer, producer, read_partition  # noqa: E402
-
-import millstream  # noqa: E402
-from millstream.broker.client.mirrors import CreateMirror, Outcome, send_command  # noqa: E402
+import millstream
+from millstream.broker.client.mirrors import CreateMirror, Outcome, send_command
 
 PARTITIONS = 3
 KEYS = 50

@@ -1,8 +1,7 @@
-#!/usr/bin/env python3
 """Kills the workers of a job queue and the nodes of its cluster, and checks that every job has one result.
 
-    scripts/soak_queues.py                    for ten minutes
-    scripts/soak_queues.py --minutes 2 --seed 7
+    scripts/soak queues                    for ten minutes
+    scripts/soak queues --minutes 2 --seed 7
 
 Some jobs are delayed, and some fail. In the end, each job is finished, waits until it is due, or is a dead letter. None
 was delivered early, and none was finished twice. A failure ends the run with exit code 1. The directory of the cluster
@@ -18,20 +17,15 @@ import sys
 import threading
 import time
 from collections import Counter, defaultdict
-from pathlib import Path
 
 from confluent_kafka import Producer
+from support.processes.share_consumers import configure_group
 
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
+import millstream
+from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.client.share_groups import describe_queue
 
-from support.processes.share_consumers import configure_group  # noqa: E402
-
-import millstream  # noqa: E402
-from millstream.broker.client.client import Bootstrap, Client, parse_addresses  # noqa: E402
-from millstream.broker.client.share_groups import describe_queue  # noqa: E402
-
-WORKER = PROJECT / "tests" / "support" / "processes" / "job_worker.py"
+WORKER = Path(__file__).parents[2] / "tests" / "support" / "processes" / "job_worker.py"
 TOPIC, GROUP, QUEUE = "jobs", "workers", "dlq.jobs"
 PARTITIONS, WORKERS = 3, 3
 JOBS_PER_SECOND = 20

@@ -1,4 +1,6 @@
-"""Run the Raft simulation with many seeds: `scripts/soak_raft.py --seeds 10000 --first 0 --processes 2`.
+"""Runs the Raft simulation with many more seeds than the tests.
+
+    scripts/soak raft --seeds 10000 --first 0 --processes 2
 
 `--hard` starts with the scenario in which logs diverge frequently. Prints each failing seed with the state of all nodes
 and exits with code 1. Add failing seeds and their causes to REGRESSION_SEEDS in tests/raft/test_simulation.py.
@@ -9,11 +11,7 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
-
-ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT), str(ROOT / "tests")]
 
 CHUNK = 50
 HARD = "--hard"

@@ -1,4 +1,4 @@
-"""Seeded simulations of complete clusters. `scripts/soak_raft.py` runs many more seeds."""
+"""Seeded simulations of complete clusters. `scripts/soak raft` runs many more seeds."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ from simulation.simulated_object_store import store_has_only_copies
 from simulation.workload import start_clients
 from simulation.world import SimulationStuck, World
 
-# The options of `scripts/soak_cluster.py` that start the same clients.
+# The options of `scripts/soak cluster` that start the same clients.
 SOAK_SWITCHES = {
     "start_transactional_clients": " --transactions",
     "start_users": " --users",
@@ -180,7 +180,7 @@ class Scenario:
         switch = SOAK_SWITCHES.get(self._start_clients.__name__, "")
         return (
             f"{error}\n\nseed {self.seed}, at {self.world.now_s:.3f} s of simulated time; repeat with: "
-            f"scripts/soak_cluster.py --first-seed {self.seed} --seeds 1{switch} --verbose\n"
+            f"scripts/soak cluster --first-seed {self.seed} --seeds 1{switch} --verbose\n"
             f"settings: {settings}\nevents:\n  {events}\nbrokers:\n  {states}\nclients: {self.history.summary()}\n"
             f"internal errors:\n  {internal}"
         )

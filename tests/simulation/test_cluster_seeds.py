@@ -1,4 +1,4 @@
-"""Seeds of the cluster simulation. `scripts/soak_cluster.py` runs many more.
+"""Seeds of the cluster simulation. `scripts/soak cluster` runs many more.
 
 `test_cluster_scenarios.py` contains scenarios for the failures that it found.
 """

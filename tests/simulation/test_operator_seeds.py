@@ -1,4 +1,4 @@
-"""Seeds with an operator who loses and returns files. `scripts/soak_cluster.py --operator` runs many more."""
+"""Seeds with an operator who loses and returns files. `scripts/soak cluster --operator` runs many more."""
 
 from __future__ import annotations
 

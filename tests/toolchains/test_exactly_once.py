@@ -1,6 +1,6 @@
 """Programs with exactly-once delivery that fail or are killed: nothing is lost, and nothing arrives twice.
 
-scripts/soak_exactly_once.py runs the same programs with more records and more kills.
+scripts/soak exactly-once runs the same programs with more records and more kills.
 """
 
 from __future__ import annotations

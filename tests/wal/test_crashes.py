@@ -1,6 +1,6 @@
 """Simulated crashes: the guarantees of `simulation.journal_scenario` hold after a crash at any disk operation.
 
-`scripts/soak_wal.py` runs the same scenario with many more seeds.
+`scripts/soak wal` runs the same scenario with many more seeds.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Thousands of crashes at random changes of the disk. `support.log.scenario` checks the guarantees after each.
 
-`scripts/soak_log.py` runs many more seeds.
+`scripts/soak log` runs many more seeds.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Damaged requests before login: everybody can send them. `scripts/soak_login.py` sends millions."""
+"""Damaged requests before login: everybody can send them. `scripts/soak login` sends millions."""
 
 from __future__ import annotations
 
