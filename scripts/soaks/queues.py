@@ -17,6 +17,7 @@ import sys
 import threading
 import time
 from collections import Counter, defaultdict
+from pathlib import Path
 
 from confluent_kafka import Producer
 from support.processes.share_consumers import configure_group
