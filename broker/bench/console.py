@@ -208,11 +208,11 @@ def load_text(options: BenchOptions) -> str:
     if options.mode == "consume":
         return f"{consumers}, each reads all" if options.fan_out else consumers
     if options.mode == "metadata":
-        return f"{options.concurrency:,} clients, {options.metadata_step}"
+        return f"{count_text(options.concurrency, 'client')}, {options.metadata_step}"
     if options.client == "librdkafka":
         text = f"{options.concurrency * options.in_flight:,} records in flight"
     else:
-        text = f"{options.concurrency:,} connections × {options.in_flight} in flight"
+        text = f"{count_text(options.concurrency, 'connection')} × {options.in_flight} in flight"
     if options.processes > 1:
         text += f", {options.processes} processes"
     if options.rate_limit:

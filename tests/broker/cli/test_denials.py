@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -85,3 +86,13 @@ def test_login_of_a_command_does_not_apply_to_the_next_one(call, secured, capfd)
     call("admin", ["topics", "list"])
     assert run(["topics", "list", "-b", secured.bootstrap]) == 1
     assert "if it needs TLS or a login, use --command-config" in capfd.readouterr().err
+
+
+def test_bench_runs_with_permissions_for_only_its_usual_topic(call, tmp_path):
+    operations = [word for name in ("create", "write", "read") for word in ("--operation", name)]
+    call("admin", ["acls", "create", "--allow", "User:alice", "--topic", "millstream-bench", *operations])
+
+    said = call("alice", ["bench", "-n", "5", "-c", "1", "--json-output", str(tmp_path / "result.json")])
+
+    assert "cannot remove the topic of this run" in said and "millstream topics delete millstream-bench" in said
+    assert json.loads((tmp_path / "result.json").read_text())["target"]["durability"].startswith("unknown")
