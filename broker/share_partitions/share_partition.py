@@ -436,8 +436,10 @@ class SharePartition:
 
     def _drop_holes(self, holes: Holes, config: GroupConfig) -> None:
         not_due = () if self._delays is None else self._delays.drop_holes(holes.spans, config)
-        if lost := merge(not_due + self._locks.drop_holes(holes.spans)):
-            self._report_lost(record_count(lost) + holes.later_count, "compaction removed them")
+        lost = merge(not_due + self._locks.drop_holes(holes.spans))
+        if count := record_count(lost) + holes.later_count:
+            self._report_lost(count, "compaction removed them")
+        if lost:
             self._store_dead(lost, Reason.DELETED)
 
     def _report_lost(self, count: int, cause: str) -> None:

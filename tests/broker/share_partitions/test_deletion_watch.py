@@ -6,7 +6,9 @@ from support.share_groups.states import GROUP, PARTITION
 
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.share_partitions.deletion_watch import RETRY_MS, WATCHED_MS, DeletionWatch
+from millstream.broker.share_partitions.holes import Holes
 from millstream.broker.share_partitions.record_locks import ACCEPT, RELEASE, Acknowledgement
+from millstream.broker.share_partitions.record_ranges import Span
 from millstream.broker.share_partitions.share_partition import FetchLimits
 from millstream.protocol.errors import ErrorCode
 
@@ -127,6 +129,16 @@ def test_jobs_that_a_fetch_finds_deleted_are_not_reported_again_by_the_next_lead
     queue.loop.advance(1000)
 
     assert (reports(caplog), queue.lag()) == ([RECORDS], 0)
+
+
+def test_holes_beyond_the_limit_are_reported_also_when_the_first_ones_are_given_up(queue, caplog):
+    shared = queue.join()
+
+    for later_count in (0, 3):
+        assert queue.run(shared.give_up_deleted(Holes([Span(1, 2)], later_count)))
+
+    assert (reports(caplog), queue.lag()) == ([2, 3], 8)
+    assert take(shared, RECORDS) == [(0, 0, 1), (3, 9, 1)]
 
 
 def test_deleted_jobs_are_given_up_when_the_coordinator_is_back(queue):
