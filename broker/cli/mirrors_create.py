@@ -26,57 +26,63 @@ from millstream.broker.cli.options import (
 from millstream.broker.cli.output import counted, say, show_json
 from millstream.broker.client.mirrors import AlterMirror, CreateMirror, Outcome, send_command
 
+Source = Annotated[
+    str | None, typer.Option("--from", metavar="HOST:PORT,...", help="Address of the cluster to copy from.")
+]
+Target = Annotated[
+    str | None,
+    typer.Option(
+        "--to",
+        metavar="HOST:PORT,...",
+        help="Address of a cluster to copy to. The records get other offsets there, and groups are translated.",
+    ),
+]
+CopiedTopics = Annotated[
+    str, typer.Option("--topics", "-t", metavar="REGEX", help="An expression for the whole names of the topics.")
+]
+Prefix = Annotated[
+    str,
+    typer.Option(
+        "--prefix",
+        metavar="TEXT",
+        help="Copies have the names of their sources after this prefix, such as `east.`. So two clusters can copy "
+        "topics of each other.",
+    ),
+]
+Existing = Annotated[
+    bool,
+    typer.Option(
+        "--existing", help="Also copy to topics that exist here. Their records that the source lacks are deleted."
+    ),
+]
+FromTime = Annotated[
+    str | None, typer.Option("--from-time", metavar="TIME", help="Begin with the first record at or after this time.")
+]
+Records = Annotated[
+    int | None,
+    typer.Option(
+        "--records",
+        min=0,
+        metavar="N",
+        help="Begin with the newest N offsets of each partition. Batches are copied whole.",
+    ),
+]
+Once = Annotated[
+    bool, typer.Option("--once", help="Copy what the source has now, and end the mirror. The copies are writable.")
+]
+
 
 def create(
     name: Name,
-    source: Annotated[
-        str | None, typer.Option("--from", metavar="HOST:PORT,...", help="Address of the cluster to copy from.")
-    ] = None,
-    target: Annotated[
-        str | None,
-        typer.Option(
-            "--to",
-            metavar="HOST:PORT,...",
-            help="Address of a cluster to copy to. The records get other offsets there, and groups are translated.",
-        ),
-    ] = None,
-    topics: Annotated[
-        str,
-        typer.Option("--topics", "-t", metavar="REGEX", help="An expression for the whole names of the topics."),
-    ] = ".*",
-    prefix: Annotated[
-        str,
-        typer.Option(
-            "--prefix",
-            metavar="TEXT",
-            help="Copies have the names of their sources after this prefix, such as `east.`. So two clusters can copy "
-            "topics of each other.",
-        ),
-    ] = "",
+    source: Source = None,
+    target: Target = None,
+    topics: CopiedTopics = ".*",
+    prefix: Prefix = "",
     settings: Settings = None,
-    existing: Annotated[
-        bool,
-        typer.Option(
-            "--existing",
-            help="Also copy to topics that exist here. Their records that the source lacks are deleted.",
-        ),
-    ] = False,
-    from_time: Annotated[
-        str | None,
-        typer.Option("--from-time", metavar="TIME", help="Begin with the first record at or after this time."),
-    ] = None,
-    records: Annotated[
-        int | None,
-        typer.Option(
-            "--records",
-            min=0,
-            metavar="N",
-            help="Begin with the newest N offsets of each partition. Batches are copied whole.",
-        ),
-    ] = None,
-    once: Annotated[
-        bool, typer.Option("--once", help="Copy what the source has now, and end the mirror. The copies are writable.")
-    ] = False,
+    existing: Existing = False,
+    from_time: FromTime = None,
+    records: Records = None,
+    once: Once = False,
     command_config: SourceConfig = None,
     schema_registry: OtherRegistry = None,
     bootstrap_server: BootstrapServer = DEFAULT_BOOTSTRAP,

@@ -12,9 +12,9 @@ import msgspec
 
 from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import ConfigError
-from millstream.broker.controller.mirrors import Change, Refusals
+from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirror
 from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.metadata import MetadataDelta, MetadataImage
+from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
 from millstream.broker.mirrors.copied_partition import CopiedPartition
 from millstream.broker.mirrors.link import Link
 from millstream.broker.mirrors.refresh import Refresher, runner_of
@@ -57,6 +57,19 @@ class Mirrors:
         for name in services.metadata.image.mirrors:
             finish(self._open(name))
         finish(self._choose_runners(services.metadata.image))
+
+    def known(self, name: str) -> Mirror:
+        """Raises KafkaError if there is no mirror with this name."""
+        image = self.services.metadata.image
+        if name not in image.mirrors:
+            raise unknown_mirror(image, name)
+        return image.mirrors[name]
+
+    def link(self, name: str) -> Link:
+        """Raises KafkaError if this node cannot use the mirror, or not yet."""
+        if name not in self.links:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, self.problems.get(name, "the mirror is being changed"))
+        return self.links[name]
 
     async def change(self, change: Change) -> Refusals:
         """Let the controller decide. Returns what it refused, when the metadata of this node have the rest.

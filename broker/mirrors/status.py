@@ -61,6 +61,13 @@ async def describe(mirrors: Mirrors, command: DescribeMirrors) -> list[MirrorSta
     return await services.slices.run(_merged(statuses, chosen, [own, *answers]))
 
 
+async def describe_one(mirrors: Mirrors, name: str) -> MirrorStatus:
+    """Raises KafkaError if there is no mirror with this name."""
+    mirrors.known(name)
+    [status] = await describe(mirrors, DescribeMirrors(name))
+    return status
+
+
 async def _ask(services: Services, node_id: int, question: Command) -> list[MirrorStatus]:
     """Empty if the node does not answer. Its partitions then have no details."""
     response = await ask_node(
