@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 RETRY_BACKOFF_S = 0.1
 _TOPIC_NAME_RULE = "this is not a valid name. A name has up to 249 ASCII letters, digits, '.', '_' and '-'"
+# `unreachable` tries a broker again after this multiple of the time that the last attempt took.
+UNREACHABLE_PAUSE_FACTOR = 10
 
 # Key types of FindCoordinator.
 GROUP_KEY = 0
@@ -53,6 +55,14 @@ class Bootstrap:
     client_id: str = CLIENT_ID
 
 
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """Why something fails, and a time of the monotonic clock."""
+
+    why: str
+    at_s: float
+
+
 class Client:
     """Client for one cluster. Opens connections to its brokers on demand."""
 
@@ -63,6 +73,10 @@ class Client:
         self._leaders: dict[TopicPartition, int] = {}
         # Without a first successful connection there are no retries: the address is probably wrong.
         self._has_connected = False
+        # The last error of the action that is being retried, and when the first one came. Other threads may read it.
+        self.retrying: Failure | None = None
+        # Brokers that accepted no connection, and when they are tried again.
+        self._unreachable: dict[Address, Failure] = {}
 
     @property
     def user(self) -> str | None:
@@ -163,20 +177,25 @@ class Client:
 
         The timeout starts at the first error, because joining a group may take minutes before it fails.
         """
-        deadline = math.inf
-        while True:
-            try:
-                return action()
-            except Unreachable as error:
-                self.disconnect()
-                if not self._has_connected or isinstance(error, TimedOut) or time.monotonic() > deadline:
-                    raise
-            except KafkaError as error:
-                self._leaders.clear()
-                if not error.code.retriable or time.monotonic() > deadline:
-                    raise
-            deadline = min(deadline, time.monotonic() + self._bootstrap.timeout_s)
-            time.sleep(interval_s)
+        failed_s, outer = math.inf, self.retrying
+        try:
+            while True:
+                try:
+                    return action()
+                except (Unreachable, KafkaError) as error:
+                    if isinstance(error, KafkaError):
+                        self._leaders.clear()
+                        may_pass = error.code.retriable
+                    else:
+                        self.disconnect()
+                        may_pass = self._has_connected and not isinstance(error, TimedOut)
+                    if not may_pass or time.monotonic() > failed_s + self._bootstrap.timeout_s:
+                        raise
+                    failed_s = min(failed_s, time.monotonic())
+                    self.retrying = Failure(str(error), failed_s)
+                time.sleep(interval_s)
+        finally:
+            self.retrying = outer
 
     def send_to_any(self, request: Request, response_class: type[R], *, max_version: int | None = None) -> R:
         return self.retry(lambda: self.any().send(request, response_class, max_version=max_version))
@@ -240,15 +259,19 @@ class Client:
         return [one for one in wanted if one in led]
 
     def unreachable(self, led: Iterable[TopicPartition]) -> dict[TopicPartition, str]:
-        """Those of a result of `with_leader` whose leader accepts no connection, and why. Each leader is tried once."""
+        """Those of a result of `with_leader` whose leader accepts no connection, and why.
+
+        A leader behind a firewall takes until the timeout to fail. So it is not tried at each call."""
         leaders = {one: self._brokers.get(self._leaders.get(one, -1)) for one in led}
-        problems = {}
-        for address in filter(None, set(leaders.values())):
+        known = {address: each for address, each in self._unreachable.items() if each.at_s > time.monotonic()}
+        for address in filter(None, set(leaders.values()) - known.keys()):
+            began_s = time.monotonic()
             try:
                 self._connect(address)
             except Unreachable as error:
-                problems[address] = str(error)
-        return {one: problems[address] for one, address in leaders.items() if address in problems}
+                known[address] = Failure(str(error), began_s + UNREACHABLE_PAUSE_FACTOR * (time.monotonic() - began_s))
+        self._unreachable = known
+        return {one: known[address].why for one, address in leaders.items() if address in known}
 
     # --- connections -----------------------------------------------------------------------------------
 

@@ -23,6 +23,8 @@ STALLED = "STALLED"
 # The kind of `Skipped` for records that the source got after their copy was promoted.
 LATE = "late records"
 COPY_LATE = "Stop the producers at the source. `millstream mirrors copy-late {}` appends these records here"
+# How a message begins about something that could not be compared.
+NOT_CHECKED = "Not checked"
 # What happens next in the states that are not explained by a reason.
 NEXT_STEPS = {
     "PAUSED": "`millstream mirrors resume {}` continues",
@@ -188,6 +190,8 @@ class MirrorStatus(msgspec.Struct, omit_defaults=True):
     topics: list[TopicStatus] = []
     # If they were asked for, see `DescribeMirrors`.
     totals: Totals | None = None
+    # Only between nodes, for an outgoing mirror: the high watermarks of the partitions that the node leads, by topic.
+    ends: dict[str, dict[int, int]] = {}
 
 
 class Outcome(msgspec.Struct, omit_defaults=True):
@@ -260,7 +264,8 @@ def sent_copies(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
     for mirror in mirrors:
         if mirror.settings.get("mirror.direction") == "out" and mirror.source_cluster_id == cluster_id:
             found.add(TABLE_TOPIC.format(mirror.name))
-            found |= {mirror.settings.get("mirror.topic.prefix", "") + topic.name for topic in mirror.topics}
+            begun = [topic for topic in mirror.topics if any(each.end_offset >= 0 for each in topic.partitions)]
+            found |= {mirror.settings.get("mirror.topic.prefix", "") + topic.name for topic in begun}
     return found
 
 

@@ -8,12 +8,12 @@ written is no error: the transaction goes on without it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.errors import check
+from millstream.broker.client.errors import TimedOut, check
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import (
     PartitionProduceData,
@@ -33,6 +33,7 @@ from millstream.protocol.messages.transactions import (
 from millstream.protocol.records import Record, build_batch
 
 TRANSACTION_TIMEOUT_MS = 60_000
+TRANSACTION_TIMEOUT_MS_MIN = 2_000
 # Newer versions of these requests belong to the second generation of transactions (KIP-890), or are for brokers only.
 PRODUCE_MAX_VERSION = 11
 ADD_PARTITIONS_MAX_VERSION = 3
@@ -40,6 +41,8 @@ END_MAX_VERSION = 4
 # After a transaction has ended, its markers take a few milliseconds.
 RETRY_S = 0.01
 ACKS_ALL = -1
+# A leader waits for its followers for this share of the client's timeout. Its answer then names the slow partitions.
+REPLICATION_SHARE = 0.75
 SEQUENCE_MASK = 0x7FFF_FFFF
 
 # A broker answers with these before it appends anything. After other errors, the batch may be in the log.
@@ -75,6 +78,14 @@ class BatchRefused(KafkaError):
         self.also: list[BatchRefused] = []
 
 
+class WriteTimedOut(TimedOut):
+    """The leader of `partitions` has not answered. Their batches may have been written."""
+
+    def __init__(self, message: str, partitions: list[TopicPartition]) -> None:
+        super().__init__(message)
+        self.partitions = partitions
+
+
 @dataclass(slots=True)
 class Written:
     """The offset of the first record of each batch that was written, and why the others were not."""
@@ -89,24 +100,34 @@ class Written:
 class TransactionalProducer:
     """For one thread. A transaction begins with the first `write`. All methods raise ClientError or KafkaError."""
 
-    def __init__(self, client: Client, transactional_id: str) -> None:
-        """Returns when the former producer with this id is fenced, and its open transaction has ended."""
+    def __init__(self, client: Client, transactional_id: str, timeout_ms: int = TRANSACTION_TIMEOUT_MS) -> None:
+        """Returns when the former producer with this id is fenced, and its open transaction has ended.
+
+        `timeout_ms` is how long a transaction may take. It is halved until the cluster accepts it."""
+        self.timeout_ms = timeout_ms
         self._client = client
         self._transactional_id = transactional_id
         self._sequences: dict[TopicPartition, int] = {}
         self._added: set[TopicPartition] = set()
         self._producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
-    def write(self, batches: Mapping[TopicPartition, EncodeBatch]) -> Written:
-        """Write one batch to each partition. Raises BatchRefused if a refused one may be in the log nevertheless."""
+    def add(self, partitions: Set[TopicPartition]) -> Written:
+        """Add partitions to the transaction. The result has those that cannot be written now."""
         written = Written()
-        if new := batches.keys() - self._added:
+        if new := set(partitions) - self._added:
             # The transaction could not end before each of its partitions has a leader.
             for one in new.difference(self._client.with_leader(new)):
                 written.refuse(one, ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader, or does not exist")
             for one, why in self._client.unreachable(new - written.refused.keys()).items():
                 written.refuse(one, ErrorCode.NETWORK_EXCEPTION, why)
             self._client.retry(lambda: self._add(new, written), interval_s=RETRY_S)
+        return written
+
+    def write(self, batches: Mapping[TopicPartition, EncodeBatch], *, extra_wait_s: float = 0.0) -> Written:
+        """Write one batch to each partition. Raises BatchRefused if a refused one may be in the log nevertheless.
+
+        `extra_wait_s` is added to the timeout of the client, for large batches on a slow line."""
+        written = self.add(batches.keys())
         encoded = {
             one: encode(self._producer_id, self._producer_epoch, self._sequences.get(one, 0))
             for one, encode in batches.items()
@@ -114,7 +135,8 @@ class TransactionalProducer:
         }
         sent: set[TopicPartition] = set()
         # A repeated batch has the same sequence number, so the broker writes it once.
-        self._client.retry(lambda: self._send({one: data for one, (data, _) in encoded.items()}, written, sent))
+        data = {one: batch for one, (batch, _) in encoded.items()}
+        self._client.retry(lambda: self._send(data, written, sent, extra_wait_s))
         for one in written.offsets:
             self._sequences[one] = (self._sequences.get(one, 0) + encoded[one][1]) & SEQUENCE_MASK
         return written
@@ -125,10 +147,12 @@ class TransactionalProducer:
             self._added.clear()
 
     def _initialize(self) -> tuple[int, int]:
-        request = InitProducerIdRequest(
-            transactional_id=self._transactional_id, transaction_timeout_ms=TRANSACTION_TIMEOUT_MS
-        )
+        request = InitProducerIdRequest(transactional_id=self._transactional_id, transaction_timeout_ms=self.timeout_ms)
         response = self._coordinator().send(request, InitProducerIdResponse)
+        is_too_long = response.error_code == ErrorCode.INVALID_TRANSACTION_TIMEOUT
+        if is_too_long and self.timeout_ms > TRANSACTION_TIMEOUT_MS_MIN:
+            self.timeout_ms //= 2
+            return self._initialize()
         check(response.error_code, None, about=f"transactional id {self._transactional_id}")
         return response.producer_id, response.producer_epoch
 
@@ -161,7 +185,9 @@ class TransactionalProducer:
                 check(code, None, about="{}-{}".format(*one))
             self._added |= partitions
 
-    def _send(self, batches: Mapping[TopicPartition, bytes], written: Written, sent: set[TopicPartition]) -> None:
+    def _send(
+        self, batches: Mapping[TopicPartition, bytes], written: Written, sent: set[TopicPartition], extra_wait_s: float
+    ) -> None:
         """`sent` has the partitions of earlier attempts, whose batches may have been appended."""
         waiting = [one for one in batches if one not in written.offsets and one not in written.refused]
         for one in waiting:
@@ -178,12 +204,18 @@ class TransactionalProducer:
             request = ProduceRequest(
                 transactional_id=self._transactional_id,
                 acks=ACKS_ALL,
-                timeout_ms=self._client.timeout_ms,
+                timeout_ms=round(self._client.timeout_ms * REPLICATION_SHARE),
                 topic_data=list(topics.values()),
             )
             repeated = sent.intersection(led)
             sent.update(led)
-            for answered in connection.send(request, ProduceResponse, max_version=PRODUCE_MAX_VERSION).responses:
+            try:
+                response = connection.send(
+                    request, ProduceResponse, max_version=PRODUCE_MAX_VERSION, extra_wait_s=extra_wait_s
+                )
+            except TimedOut as error:
+                raise WriteTimedOut(str(error), led) from None
+            for answered in response.responses:
                 for result in answered.partition_responses:
                     one, code = (answered.name, result.index), ErrorCode(result.error_code)
                     if not code:

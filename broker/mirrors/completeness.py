@@ -50,6 +50,13 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
     return Missing(refusals, has_new_partitions=len(ends) > len(copies), ends=ends)
 
 
+async def still_growing(link: Link, topics: Sequence[TopicStatus], before: Missing) -> list[str]:
+    """The partitions that the source has written to since `before`. Raises KafkaError if it does not answer."""
+    ends = (await find_missing(link, topics)).ends
+    growing = [one for one, end in ends.items() if one not in before.ends or end.offset != before.ends[one].offset]
+    return ["{}-{} still gets records at the source".format(*one) for one in growing]
+
+
 def why_incomplete(name: str, topic: TopicStatus | None, copy: PartitionStatus | None, *, source_end: int) -> str:
     """Why a partition is not equal to its source. Empty if it is. None: it does not exist here yet."""
     if copy is None or topic is None:
@@ -84,7 +91,7 @@ def not_sent(topics: Sequence[TopicStatus], ends: Mapping[TopicPartition, int]) 
     sent = {(topic.name, each.partition): each for topic in topics for each in topic.partitions}
     found = []
     for one, end in sorted(ends.items()):
-        if one not in sent:
+        if one not in sent or sent[one].end_offset < 0:
             found.append("{}-{} is not copied yet".format(*one))
         elif (missing := end - sent[one].end_offset) > 0:
             why = f": {sent[one].reason}" if sent[one].reason else ""

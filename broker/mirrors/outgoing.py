@@ -11,7 +11,7 @@ run the mirror for a moment, the transactional id fences the former one.
 | `outgoing_copy.py` | one connection: which partitions it copies, and when it refreshes the rest |
 | `outgoing_rounds.py` | the transactions with records |
 | `outgoing_topics.py` | topics at the target, their settings, and where a copy begins |
-| `outgoing_groups.py` | settings and translated offsets of groups |
+| `outgoing_groups.py` | settings and translated offsets of groups, on a second thread |
 | `outgoing_records.py` | committed records as batches of a producer |
 | `outgoing_offsets.py` | the table of offsets |
 """
@@ -22,6 +22,7 @@ import asyncio
 import logging
 import threading
 import time
+from contextlib import suppress
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.configs import describe_topics_configs
@@ -31,12 +32,12 @@ from millstream.broker.client.offsets import LATEST, list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.metadata import Mirror, MirrorState
-from millstream.broker.metadata_log import uuid_text
-from millstream.broker.mirrors.outgoing_copy import OutgoingCopy, copy_all_but_topics, sent_topics
-from millstream.broker.mirrors.outgoing_offsets import read_table
-from millstream.broker.mirrors.outgoing_rounds import Lasting, Refusal, SentPartition
-from millstream.broker.mirrors.outgoing_topics import copy_topic_settings
-from millstream.broker.mirrors.settings import CLIENT_ID, MirrorSettings
+from millstream.broker.mirrors.outgoing_copy import OutgoingCopy
+from millstream.broker.mirrors.outgoing_groups import GroupRefresher, copy_all_but_topics
+from millstream.broker.mirrors.outgoing_offsets import read_current_table
+from millstream.broker.mirrors.outgoing_rounds import Lasting, NeedsLongerTransactions, SentPartition
+from millstream.broker.mirrors.outgoing_topics import copy_topic_settings, sent_topics
+from millstream.broker.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.mirrors.sync_schemas import send_schemas
 from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.services import Services
@@ -60,8 +61,10 @@ class Outgoing:
         self._services = services
         self._problem = ""
         self._refreshed_ms: int | None = None
-        # By what was checked. A list is replaced when the next check has ended.
-        self._skipped: dict[str, list[Skipped]] = {"topics": [], "groups": []}
+        # Of the last check of the topics.
+        self._skipped: list[Skipped] = []
+        self._left_out: frozenset[TopicPartition] = frozenset()
+        self._groups = GroupRefresher(mirror.name, settings, services)
         self._lasting = Lasting()
         self._copy: OutgoingCopy | None = None
         # Those of the last connection that had some.
@@ -75,42 +78,60 @@ class Outgoing:
         self._is_stopped.set()
         for client in self._clients:
             client.interrupt()
-        await asyncio.get_running_loop().run_in_executor(None, self._thread.join, STOP_TIMEOUT_S)
+        self._groups.stop()
+        threads = (self._thread, self._groups.thread)
+        await asyncio.gather(*(asyncio.to_thread(thread.join, STOP_TIMEOUT_S) for thread in threads))
 
     def status(self) -> MirrorStatus:
-        """What is copied, and what is not."""
+        """What is copied, and what is not. A partition that could not begin is listed, too."""
         copy = self._copy  # the thread can replace it at any time
-        partitions = self._former if self._problem or copy is None or not copy.has_begun else dict(copy.partitions)
+        partitions = self._former if copy is None or not copy.has_begun else dict(copy.partitions)
+        problem = self._problem or self._lasting_error()
+        stalled_s = self._settings.stalled_s(problem)
+        found = {one: self._partition_status(one, sent, problem) for one, sent in partitions.items()}
+        is_stuck = bool(problem) or time.monotonic() - self._lasting.round_ended_s > stalled_s
+        with suppress(KafkaError):  # matching the names takes too long. The thread reports that
+            for topic in sent_topics(self._settings, self._services.metadata.image):
+                for one in [(topic.name, each.partition) for each in topic.partitions]:
+                    if one not in found and (is_stuck or one in self._left_out):
+                        found[one] = PartitionStatus(one[1], STALLED, node_id=self._services.node_id)
         topics: dict[str, TopicStatus] = {}
-        for (name, index), sent in sorted(partitions.items()):
-            topic = topics.setdefault(name, TopicStatus(name, MirrorState.MIRRORING.name))
-            topic.partitions.append(self._partition_status(index, sent, self._lasting.refusals.get((name, index))))
+        for one in sorted(found):
+            topics.setdefault(one[0], TopicStatus(one[0], MirrorState.MIRRORING.name)).partitions.append(found[one])
         return MirrorStatus(
             self._mirror.name,
             node_id=self._services.node_id,
             refreshed_ms=self._refreshed_ms,
-            problem=self._problem,
-            skipped=[*self._skipped["topics"], *self._skipped["groups"]],
+            problem=problem,
+            skipped=[*self._skipped, *self._groups.skipped],
             topics=list(topics.values()),
         )
 
-    def _partition_status(self, index: int, sent: SentPartition, refusal: Refusal | None) -> PartitionStatus:
-        state = MirrorState.MIRRORING.name
+    def _lasting_error(self) -> str:
+        """An error after which the thread has been retrying for some seconds. It gives up only after the timeout."""
+        for client in self._clients:
+            if (failure := client.retrying) and time.monotonic() - failure.at_s > STALLED_AFTER_ERROR_S:
+                return self._problem_text(failure.why)
+        return ""
+
+    def _partition_status(self, one: TopicPartition, sent: SentPartition, problem: str) -> PartitionStatus:
+        state, refusal = MirrorState.MIRRORING.name, self._lasting.refusals.get(one)
+        has_failed = bool(problem) and sent.position < sent.end
         if refusal is not None and not refusal.is_passing:
             state = MirrorState.FAILED.name
-        elif refusal is not None or time.monotonic() - sent.advanced_s > self._settings.stalled_s(self._problem):
+        elif refusal or has_failed or time.monotonic() - sent.advanced_s > self._settings.stalled_s(problem):
             state = STALLED
         reason = "" if refusal is None else refusal.why
         if not reason and sent.end <= sent.position < sent.high_watermark:
             reason = f"a transaction is open here. The records from offset {sent.end} on follow when it has ended"
         return PartitionStatus(
-            index,
+            one[1],
             state,
             node_id=self._services.node_id,
             end_offset=sent.position,
             source_end_offset=sent.high_watermark,
             lag=None if sent.end < 0 else max(0, sent.high_watermark - sent.position),
-            behind_ms=self._behind_ms(sent, is_healthy=state == MirrorState.MIRRORING.name),
+            behind_ms=self._behind_ms(sent, is_healthy=state == MirrorState.MIRRORING.name and not problem),
             lost_records=sent.offsets.lost_records + sent.lost,
             reason=reason,
         )
@@ -120,7 +141,7 @@ class Outgoing:
         if sent.complete_s is None:
             return None if is_healthy else round((time.monotonic() - sent.advanced_s) * 1000)
         behind_s = time.monotonic() - sent.complete_s
-        return 0 if behind_s < PROMPT_S and not self._problem and is_healthy else round(behind_s * 1000)
+        return 0 if behind_s < PROMPT_S and is_healthy else round(behind_s * 1000)
 
     def _run(self) -> None:
         run_on_any_core()
@@ -129,7 +150,7 @@ class Outgoing:
             self._copy = None
             try:
                 self._copy_until_error()
-            except BatchRefused:
+            except (BatchRefused, NeedsLongerTransactions):
                 failures = -1  # only its partition waits longer each time, and its status has the reason
             except (ClientError, KafkaError, ProtocolError, OSError) as error:
                 self._failed(str(error))
@@ -156,20 +177,24 @@ class Outgoing:
             former=self._former,
         )
         try:
-            self._copy.run(self._refreshed)
+            self._copy.run(self._refreshed, self._groups.offer)
         finally:
             own.close()
             target.close()
 
-    def _refreshed(self, checked: str, skipped: list[Skipped]) -> None:
-        self._skipped[checked] = skipped
+    def _refreshed(self, skipped: list[Skipped]) -> None:
+        assert self._copy is not None
+        self._skipped, self._left_out = skipped, self._copy.left_out
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
 
     def _failed(self, why: str) -> None:
-        problem = f"copying to {','.join(self._settings.bootstrap_servers)} failed: {why}"
+        problem = self._problem_text(why)
         if problem != self._problem and not self._is_stopped.is_set():
             logger.warning("the mirror %s: %s. It tries again", self._mirror.name, problem)
             self._problem = problem
+
+    def _problem_text(self, why: str) -> str:
+        return f"copying to {','.join(self._settings.bootstrap_servers)} failed: {why}"
 
 
 async def sync_now(
@@ -188,11 +213,7 @@ async def sync_now(
     def sync() -> dict[TopicPartition, int]:
         own, target = own_client(services, CLIENT_ID), Client(settings.bootstrap)
         try:
-            table = {
-                (topic, index): offsets
-                for (topic, topic_id, index), offsets in read_table(target, name).items()
-                if topic in image.topics_by_name and uuid_text(image.topics_by_name[topic].topic_id) == topic_id
-            }
+            table = read_current_table(target, name, image)
             # Not the last stable offsets: acknowledged records can wait behind an open transaction.
             ends = list_offsets(own, partitions, LATEST)
             send_schemas(name, settings, image, own, skip)

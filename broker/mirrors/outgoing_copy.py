@@ -1,6 +1,6 @@
 """One connection of an outgoing mirror: reads the table of offsets, then copies until an error.
 
-Between the rounds of records (`outgoing_rounds.py`), it looks for new topics, and copies settings and groups. After an
+Between the rounds of records (`outgoing_rounds.py`), it looks for new topics, and copies their settings. After an
 error, the next `OutgoingCopy` begins with what the table has.
 """
 
@@ -16,11 +16,8 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
-from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorState, TopicImage, is_internal
+from millstream.broker.metadata import NO_LEADER, MetadataImage, TopicImage, is_internal
 from millstream.broker.metadata_log import uuid_text
-from millstream.broker.mirrors.acl_rules import name_missing_acls
-from millstream.broker.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
-from millstream.broker.mirrors.outgoing_groups import copy_groups
 from millstream.broker.mirrors.outgoing_offsets import Entry, PartitionOffsets, read_table
 from millstream.broker.mirrors.outgoing_records import BATCH_BYTES_MAX, Run
 from millstream.broker.mirrors.outgoing_rounds import Lasting, Rounds, SentPartition
@@ -30,8 +27,9 @@ from millstream.broker.mirrors.outgoing_topics import (
     first_settings,
     partition_counts,
     prepare_topic,
+    sent_topics,
 )
-from millstream.broker.mirrors.remarks import Skip
+from millstream.broker.mirrors.remarks import Skip, skipped_by
 from millstream.broker.mirrors.setting_rules import POLICY, Configs
 from millstream.broker.mirrors.settings import PREFIX, MirrorSettings
 from millstream.broker.mirrors.sync_schemas import send_schemas
@@ -62,6 +60,8 @@ class OutgoingCopy:
     ) -> None:
         """`former`: the partitions of the last connection."""
         self.partitions: dict[TopicPartition, SentPartition] = {}
+        # Those that the last check of the topics could not begin.
+        self.left_out: frozenset[TopicPartition] = frozenset()
         # Whether `partitions` is complete, and whether records were written.
         self.has_begun = self.has_copied = False
         self._settings, self._own, self._target = settings, own, target
@@ -78,10 +78,14 @@ class OutgoingCopy:
         self._check_topics_at_s = 0.0
         self._has_left_out = False
 
-    def run(self, report: Callable[[str, list[Skipped]], None]) -> None:
-        """Copy until the mirror is stopped. `report` gets what the last check of "topics" or "groups" has skipped.
+    def run(
+        self,
+        report: Callable[[list[Skipped]], None],
+        copy_groups: Callable[[Mapping[TopicPartition, PartitionOffsets]], None],
+    ) -> None:
+        """Copy until the mirror is stopped. Raises ClientError or KafkaError.
 
-        Raises ClientError or KafkaError."""
+        `report` gets what the last check of the topics has skipped. `copy_groups` gets the table after each check."""
         # The former producer is fenced before the table is read.
         cluster_id = self._image().cluster_id
         self._rounds = Rounds(self._name, cluster_id, self._settings, self._lasting, self._own, self._target)
@@ -92,18 +96,19 @@ class OutgoingCopy:
         while not self._is_stopped.is_set():
             if self._have_topics_changed() or time.monotonic() >= refreshed_s + self._interval_s:
                 if must_copy_groups:  # there was no pause since
-                    report("groups", _skipped_by(self._copy_groups))
+                    copy_groups(self._snapshot())
                 self._has_left_out = self._rounds.misses_partition = False
-                skipped, self.has_begun = _skipped_by(self._find_topics), True
-                report("topics", skipped)
+                skipped, self.has_begun = skipped_by(self._find_topics), True
+                report(skipped)
                 refreshed_s, must_copy_groups = time.monotonic(), True
             began_s, image = time.monotonic(), self._image()
             copied_bytes = self._rounds.copy(
                 {one: sent for one, sent in self.partitions.items() if _is_led(image, one)}
             )
             self.has_copied |= bool(copied_bytes)
+            self._lasting.round_ended_s = time.monotonic()
             if must_copy_groups and not copied_bytes:
-                report("groups", _skipped_by(self._copy_groups))
+                copy_groups(self._snapshot())
                 must_copy_groups = False
             pause_s = (
                 IDLE_S if copied_bytes is None else copied_bytes / self._settings.mirror_replication_throttled_rate
@@ -149,6 +154,8 @@ class OutgoingCopy:
                 self._begin(topic, configs, skip)
             except KafkaError as error:
                 skip("topic", name, str(error))
+        wanted = frozenset((name, each.partition) for name, topic in topics.items() for each in topic.partitions)
+        self.left_out = wanted.difference(self.partitions)
         limits = copy_topic_settings(settings, prepared, skip, self._target)
         for (name, _), sent in self.partitions.items():
             sent.batch_bytes_max = limits.get(name, BATCH_BYTES_MAX)
@@ -226,41 +233,11 @@ class OutgoingCopy:
             skip("partition", "{}-{}".format(*one), f"{why}. It is copied later")
         return led
 
-    def _copy_groups(self, skip: Skip) -> None:
-        table = {one: sent.offsets for one, sent in self.partitions.items()}
-        copy_all_but_topics(self._settings, table, skip, self._own, self._target)
+    def _snapshot(self) -> dict[TopicPartition, PartitionOffsets]:
+        return {one: sent.offsets.snapshot() for one, sent in self.partitions.items()}
 
     def _at_target(self, partition: TopicPartition) -> TopicPartition:
         return self._settings.copy_name(partition[0]), partition[1]
-
-
-def copy_all_but_topics(
-    settings: MirrorSettings, table: Mapping[TopicPartition, PartitionOffsets], skip: Skip, own: Client, target: Client
-) -> None:
-    """Copy groups, and name what an outgoing mirror never copies. Raises ClientError."""
-    try:
-        copy_groups(settings, table, skip, own, target)
-    except KafkaError as error:
-        skip("group offsets", "all", str(error))
-    name_missing_acls(settings, skip, own, target)
-    name_fewer_replicas(settings, {topic for topic, _ in table}, skip, own, target)
-    name_cluster_differences(skip, own, target)
-
-
-def _skipped_by(work: Callable[[Skip], None]) -> list[Skipped]:
-    skipped: list[Skipped] = []
-    work(lambda *what: skipped.append(Skipped(*what)))
-    return skipped
-
-
-def sent_topics(settings: MirrorSettings, image: MetadataImage) -> list[TopicImage]:
-    """The topics that the mirror copies. Copies of other mirrors are not among them until they are promoted."""
-    return [
-        topic
-        for name, topic in image.topics_by_name.items()
-        if not is_internal(name) and settings.copies_topic(name)
-        if (copy := image.mirror_topics.get(topic.topic_id)) is None or copy.state == MirrorState.STOPPED
-    ]
 
 
 def _is_led(image: MetadataImage, partition: TopicPartition) -> bool:

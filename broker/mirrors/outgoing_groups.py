@@ -1,21 +1,94 @@
-"""The groups of an outgoing mirror: copies their settings, and their offsets after translating them."""
+"""The groups of an outgoing mirror: copies their settings, and their offsets after translating them.
+
+This has a thread of its own. So records do not wait for the coordinator of a group, and groups do not wait for that of
+the transactions.
+"""
 
 from __future__ import annotations
 
+import logging
+import threading
 from collections.abc import Mapping
+from contextlib import closing
+from functools import partial
 from itertools import islice, zip_longest
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.comparing import Log, ProducedCopies
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import Skipped
+from millstream.broker.mirrors.acl_rules import name_missing_acls
+from millstream.broker.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
 from millstream.broker.mirrors.group_offsets import GroupCopier
 from millstream.broker.mirrors.group_settings import copy_group_settings
-from millstream.broker.mirrors.outgoing_offsets import PartitionOffsets
-from millstream.broker.mirrors.remarks import Skip
-from millstream.broker.mirrors.settings import MirrorSettings
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.broker.mirrors.outgoing_offsets import PartitionOffsets, read_current_table
+from millstream.broker.mirrors.remarks import Skip, skipped_by
+from millstream.broker.mirrors.settings import CLIENT_ID, MirrorSettings
+from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.services import Services
+from millstream.broker.services.own_client import own_client
+from millstream.protocol import ErrorCode, KafkaError, ProtocolError
+
+logger = logging.getLogger(__name__)
 
 # How many records between two entries of the table are compared to translate one offset.
 COMPARED_MAX = 200_000
+# How much later than after two refresh intervals the table may be offered, before it is read from the target.
+OFFER_S_MAX = 2.0
+
+
+class GroupRefresher:
+    """Runs from its creation until `stop`. `skipped` has what the last refresh did not copy."""
+
+    def __init__(self, name: str, settings: MirrorSettings, services: Services) -> None:
+        self.skipped: list[Skipped] = []
+        self._name, self._settings, self._services = name, settings, services
+        self._offered: Mapping[TopicPartition, PartitionOffsets] | None = None
+        self._clients: tuple[Client, ...] = ()
+        self._is_stopped = False
+        self._changed = threading.Condition()
+        self.thread = threading.Thread(target=self._run, name=f"mirror-{name}-groups", daemon=True)
+        self.thread.start()
+
+    def offer(self, table: Mapping[TopicPartition, PartitionOffsets]) -> None:
+        """Refresh soon, with this table. Nobody may change it."""
+        with self._changed:
+            self._offered = table
+            self._changed.notify()
+
+    def stop(self) -> None:
+        """Does not wait for the thread."""
+        with self._changed:
+            self._is_stopped = True
+            self._changed.notify()
+        for client in self._clients:
+            client.interrupt()
+
+    def _run(self) -> None:
+        run_on_any_core()
+        wait_s = 2 * self._settings.mirror_metadata_refresh_interval_ms / 1000 + OFFER_S_MAX
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._is_stopped or self._offered is not None, wait_s)
+                table, self._offered = self._offered, None
+            if self._is_stopped:
+                return
+            self.skipped = skipped_by(partial(self._refresh, table))
+
+    def _refresh(self, table: Mapping[TopicPartition, PartitionOffsets] | None, skip: Skip) -> None:
+        settings, services = self._settings, self._services
+        try:
+            with closing(own_client(services, CLIENT_ID)) as own, closing(Client(settings.bootstrap)) as target:
+                self._clients = own, target
+                if table is None:
+                    table = read_current_table(target, self._name, services.metadata.image)
+                    table = {one: offsets for one, offsets in table.items() if settings.copies_topic(one[0])}
+                copy_all_but_topics(settings, table, skip, own, target)
+        except (ClientError, KafkaError, ProtocolError, OSError) as error:
+            skip("groups", "all", str(error))
+        except Exception:
+            logger.exception("copying the groups of the mirror %s has failed", self._name)
+            skip("groups", "all", "an internal error, see the log of the node")
 
 
 class Translator:
@@ -69,15 +142,21 @@ def _follow(here: Log, start: int, offset: int, there: Log, translated: int, end
     return translated, True
 
 
-def copy_groups(
+def copy_all_but_topics(
     settings: MirrorSettings, table: Mapping[TopicPartition, PartitionOffsets], skip: Skip, own: Client, target: Client
 ) -> None:
-    """Raises ClientError or KafkaError."""
+    """Copy groups, and name what an outgoing mirror never copies. Raises ClientError."""
     topics = {topic for topic, _ in table}
     try:
         copy_group_settings(settings, topics, skip, own, target)
-    except KafkaError as error:
+    except (ClientError, KafkaError) as error:
         skip("group settings", "all", str(error))
     copier = GroupCopier(settings, skip, topics, Translator(settings, table, skip, own, target))
-    copier.copy_groups(own, target)
-    copier.copy_share_groups(own, target)
+    try:
+        copier.copy_groups(own, target)
+        copier.copy_share_groups(own, target)
+    except KafkaError as error:
+        skip("group offsets", "all", str(error))
+    name_missing_acls(settings, skip, own, target)
+    name_fewer_replicas(settings, topics, skip, own, target)
+    name_cluster_differences(skip, own, target)

@@ -19,13 +19,16 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
+from copy import copy
 
 import msgspec
 
-from millstream.broker.client.client import Client
+from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.mirrors import TABLE_TOPIC
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata_log import uuid_text
 from millstream.broker.mirrors.outgoing_records import Run
 from millstream.protocol.records import Record
 
@@ -63,6 +66,12 @@ class PartitionOffsets:
         # Of the last batch here. -1 if they are not known.
         self.leader_epoch = entries[max(entries)].epoch if entries else -1
         self.checksum = entries[max(entries)].checksum if entries else -1
+
+    def snapshot(self) -> PartitionOffsets:
+        """A copy that another thread can read."""
+        other = copy(self)
+        other._runs, other._lost = list(self._runs), dict(self._lost)
+        return other
 
     @property
     def topic_id(self) -> str:
@@ -160,6 +169,15 @@ def read_table(target: Client, name: str) -> dict[tuple[str, str, int], Partitio
     first, end = (list_offsets(target, [partition], which)[partition].offset for which in (EARLIEST, LATEST))
     progress = Progress({partition: first}, {partition: end}, read_committed=True)
     return read_entries(record for _, records in consume(target, progress) for record in records)
+
+
+def read_current_table(target: Client, name: str, image: MetadataImage) -> dict[TopicPartition, PartitionOffsets]:
+    """Without the topics that were deleted here. Raises ClientError if the table does not exist."""
+    return {
+        (topic, index): offsets
+        for (topic, topic_id, index), offsets in read_table(target, name).items()
+        if topic in image.topics_by_name and uuid_text(image.topics_by_name[topic].topic_id) == topic_id
+    }
 
 
 def joined(runs: Iterable[Run]) -> list[Run]:

@@ -2,16 +2,20 @@
 table of offsets.
 
 Each partition advances by itself. One that either side refuses waits, and the transaction commits without it. If its
-batch may have been written, the transaction must be aborted. So its next attempts have rounds of their own.
+batch may have been written, the transaction must be aborted. So its next attempts have rounds of their own. These take
+at most half of the time.
 
 Partitions that were served go to the end of the line. The size of a round follows from how long the last ones took, so
-that the transaction ends in time also on a slow line.
+that the transaction ends in time also on a slow line. A record above that size gets more time instead.
+
+Each round needs the coordinator of the transactions and the leader of the table. No record is copied without them.
 """
 
 from __future__ import annotations
 
 import logging
 import math
+import random
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -20,10 +24,17 @@ from typing import NoReturn
 
 from millstream.broker.client.client import Client, TopicPartition
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
-from millstream.broker.client.errors import ClientError
+from millstream.broker.client.errors import ClientError, TimedOut
 from millstream.broker.client.mirrors import TABLE_TOPIC
 from millstream.broker.client.offsets import EARLIEST, list_offsets
-from millstream.broker.client.transactional_producer import BatchRefused, TransactionalProducer, encode_records
+from millstream.broker.client.transactional_producer import (
+    TRANSACTION_TIMEOUT_MS,
+    BatchRefused,
+    TransactionalProducer,
+    WriteTimedOut,
+    Written,
+    encode_records,
+)
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.mirrors.outgoing_offsets import Entry, PartitionOffsets, joined
 from millstream.broker.mirrors.outgoing_records import (
@@ -52,6 +63,11 @@ FIRST_RETRY_OF_MOVED_S = 0.1
 RETRY_OF_MOVED_S_MAX = 5.0
 # How long a leader waits for records while another one has some.
 BEHIND_WAIT_MS = 10
+# A large record may take this multiple of what the measured speed suggests, or of what its last attempt took.
+SPEED_MARGIN = 2
+ATTEMPT_GROWTH = 4
+# The default of transaction.max.timeout.ms.
+LONG_TRANSACTION_MS_MAX = 900_000
 MISSING = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
 
@@ -76,18 +92,24 @@ class SentPartition:
     complete_s: float | None = None
     advanced_s: float = field(default_factory=time.monotonic)
 
+    def entries_for(self, runs: Sequence[Run], last: CopiedBatch) -> list[Entry]:
+        """Add what was written to `offsets`. Returns what the table must get."""
+        lost, self.lost = self.lost, 0
+        return self.offsets.add(joined(runs), lost, leader_epoch=last.leader_epoch, checksum=last.checksum)
+
 
 @dataclass(slots=True)
 class Refusal:
     """One side refuses the records of a partition. `is_passing`: this usually ends without an operator.
 
-    `has_aborted`: the last attempt has ended a transaction."""
+    `has_aborted`: the last attempt has ended a transaction. `longest_s`: how long the longest such attempt took."""
 
     why: str
     failures: int
     retry_at_s: float
     is_passing: bool = False
     has_aborted: bool = False
+    longest_s: float = 0.0
 
 
 @dataclass(slots=True)
@@ -96,6 +118,16 @@ class Lasting:
 
     refusals: dict[TopicPartition, Refusal] = field(default_factory=dict)
     portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
+    # The timeout of transactions for the next connection only.
+    transaction_ms: int = TRANSACTION_TIMEOUT_MS
+    # By the monotonic clock: the end of the last round, or when the mirror began. And when partitions may be tried
+    # again that have ended a transaction.
+    round_ended_s: float = field(default_factory=time.monotonic)
+    doubtful_at_s: float = 0.0
+
+
+class NeedsLongerTransactions(ClientError):
+    """Only a new producer can have another timeout. It must read the table again, so it needs a new connection."""
 
 
 class Rounds:
@@ -106,9 +138,10 @@ class Rounds:
     ) -> None:
         """Returns when the former producer of the mirror is fenced."""
         self._name, self._settings, self._own = name, settings, own
-        self._refusals, self._portion = lasting.refusals, lasting.portion
+        self._lasting, self._refusals, self._portion = lasting, lasting.refusals, lasting.portion
+        self._transaction_ms, lasting.transaction_ms = lasting.transaction_ms, TRANSACTION_TIMEOUT_MS
         self._new_producer = partial(TransactionalProducer, target, f"millstream-mirror-{cluster_id}-{name}")
-        self._producer = self._new_producer()
+        self._producer = self._new_producer(self._transaction_ms)
         self._table_partition = (TABLE_TOPIC.format(name), 0)
         # The number of the last round in which each partition was served.
         self._served: dict[TopicPartition, int] = {}
@@ -121,10 +154,7 @@ class Rounds:
         now_ms = time.time_ns() // 1_000_000
         for some in _in_batches(entries):
             records = [Record(index, now_ms, key, value) for index, (key, value) in enumerate(some)]
-            for error in self._producer.write(
-                {self._table_partition: partial(encode_records, records)}
-            ).refused.values():
-                raise KafkaError(error.code, f"the table of offsets, {self._table_partition[0]}: {error.message}")
+            _require_table(self._producer.write({self._table_partition: partial(encode_records, records)}))
         self._producer.commit()
 
     def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
@@ -134,10 +164,7 @@ class Rounds:
         now_s = time.monotonic()
         refused = {one for one, refusal in self._refusals.items() if refusal.retry_at_s > now_s}
         wanted = [one for one, sent in partitions.items() if one not in refused and self._has_last_batch(one, sent)]
-        doubtful = {one for one in wanted if one in self._refusals and self._refusals[one].has_aborted}
-        if doubtful and len(doubtful) < len(wanted):
-            # The others come first on each connection.
-            wanted = [one for one in wanted if (one in doubtful) == bool(self._number % 2)]
+        wanted = self._next_in_turn(wanted)
         if not wanted:
             return None
         wanted.sort(key=lambda one: self._served.get(one, 0))
@@ -150,6 +177,17 @@ class Rounds:
         for one, found in read.items():
             self._advance(one, partitions[one], found, written.get(one, ()))
         return sum(batch.size_bytes for batches in written.values() for batch in batches)
+
+    def _next_in_turn(self, wanted: list[TopicPartition]) -> list[TopicPartition]:
+        """Either some of those whose last attempt has ended a transaction, or the others.
+
+        A request without an answer counts against all its partitions. Trying half of them finds the healthy ones."""
+        failures = {one: found.failures for one in wanted if (found := self._refusals.get(one)) and found.has_aborted}
+        others = [one for one in wanted if one not in failures]
+        # The others come first on each connection.
+        if not failures or time.monotonic() < self._lasting.doubtful_at_s or (others and self._number % 2 == 0):
+            return others
+        return sorted(failures, key=lambda one: (failures[one], random.random()))[: (len(failures) + 1) // 2]
 
     # --- reading ----------------------------------------------------------------------------------------------------
 
@@ -231,6 +269,9 @@ class Rounds:
         """One transaction. Returns the batches that were written: the first ones of each partition."""
         if not batches:
             return {}
+        extra_wait_s = self._extra_wait_s(self._large(batches))
+        # First, so that no records are written only to be aborted.
+        _require_table(self._producer.add({self._table_partition}))
         began_s = time.monotonic()
         written: dict[TopicPartition, list[CopiedBatch]] = {}
         runs: dict[TopicPartition, list[Run]] = {}
@@ -238,46 +279,70 @@ class Rounds:
         try:
             # A request may have one batch for each partition.
             while going and size_bytes < self._portion.size_bytes and time.monotonic() - began_s <= GOAL_S:
-                offsets = self._write(partitions, {one: batches[one][number] for one in going})
-                size_bytes += sum(batches[one][number].size_bytes for one in going)
+                some = {one: batches[one][number] for one in going}
+                try:
+                    offsets = self._write(partitions, some, extra_wait_s)
+                finally:  # the size is exact when a batch is encoded
+                    size_bytes += sum(batch.size_bytes for batch in some.values())
                 for one, offset in offsets.items():
-                    written.setdefault(one, []).append(batches[one][number])
-                    runs.setdefault(one, []).extend(batches[one][number].runs(offset))
+                    written.setdefault(one, []).append(some[one])
+                    runs.setdefault(one, []).extend(some[one].runs(offset))
                 number += 1
-                going = [one for one in offsets if number < len(batches[one])]
-            entries: list[Entry] = []
-            for one, found in runs.items():
-                sent, last = partitions[one], written[one][-1]
-                entries += sent.offsets.add(
-                    joined(found), sent.lost, leader_epoch=last.leader_epoch, checksum=last.checksum
-                )
-                sent.lost = 0
-            self.commit_entries(entries)
+                going = [
+                    one for one in offsets if number < len(batches[one]) and not self._is_large(batches[one][number])
+                ]
+            self.commit_entries(
+                [entry for one in runs for entry in partitions[one].entries_for(runs[one], written[one][-1])]
+            )
         except (ClientError, KafkaError) as error:
-            self._put_back_large(batches, error, time.monotonic() - began_s)
+            took_s = time.monotonic() - began_s
+            if isinstance(error, TimedOut) or took_s > GOAL_S:
+                self._portion.was_too_slow(size_bytes, took_s)
+            self._put_back(batches, error, took_s)
             raise
-        finally:
-            self._portion.took(size_bytes, time.monotonic() - began_s)
+        self._portion.took(size_bytes, time.monotonic() - began_s)
         return written
 
-    def _put_back_large(
-        self, batches: Mapping[TopicPartition, list[CopiedBatch]], error: Exception, took_s: float
-    ) -> None:
-        """A record above the size of a round can be too large for the line. It must not come first again and again."""
-        for one, (first, *_) in batches.items():
-            is_refused = one in self._refusals and self._refusals[one].retry_at_s > time.monotonic()
-            if first.size_bytes > self._portion.size_bytes and not is_refused:
-                why = f"a record of {first.size_bytes} bytes was not written: {error}"
+    def _is_large(self, batch: CopiedBatch) -> bool:
+        return batch.size_bytes > self._portion.size_bytes and batch.count == 1
+
+    def _large(self, batches: Mapping[TopicPartition, list[CopiedBatch]]) -> dict[TopicPartition, int]:
+        """The sizes of the records above the size of a round. They are only written at the beginning of one."""
+        return {one: found[0].size_bytes for one, found in batches.items() if self._is_large(found[0])}
+
+    def _extra_wait_s(self, large: Mapping[TopicPartition, int]) -> float:
+        """How much longer than usual these records may take. Raises NeedsLongerTransactions."""
+        attempts = [ATTEMPT_GROWTH * self._refusals[one].longest_s for one in large if one in self._refusals]
+        extra_s = max([SPEED_MARGIN * self._portion.seconds_for(sum(large.values())), *attempts])
+        needed_ms = round(extra_s * 1000) + TRANSACTION_TIMEOUT_MS // 2
+        if self._transaction_ms < min(needed_ms, LONG_TRANSACTION_MS_MAX):
+            self._lasting.transaction_ms = min(2 * needed_ms, LONG_TRANSACTION_MS_MAX)
+            raise NeedsLongerTransactions
+        return min(extra_s, self._producer.timeout_ms / 1000)
+
+    def _put_back(self, batches: Mapping[TopicPartition, list[CopiedBatch]], error: Exception, took_s: float) -> None:
+        """Large records, or else the partitions without an answer, must not spoil each further round."""
+        whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
+        if not whys and isinstance(error, WriteTimedOut):
+            silent = set(error.partitions)
+            whys = {one: str(error) for one in batches if (self._settings.copy_name(one[0]), one[1]) in silent}
+        for one, why in whys.items():
+            if one not in self._refusals or self._refusals[one].retry_at_s <= time.monotonic():
                 self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
 
     def _write(
-        self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, CopiedBatch]
+        self,
+        partitions: Mapping[TopicPartition, SentPartition],
+        batches: Mapping[TopicPartition, CopiedBatch],
+        extra_wait_s: float,
     ) -> dict[TopicPartition, int]:
         """Returns the offsets at the target of the batches that it has accepted."""
         here = {(self._settings.copy_name(topic), index): (topic, index) for topic, index in batches}
         began_s = time.monotonic()
         try:
-            written = self._producer.write({there: batches[one].encode for there, one in here.items()})
+            written = self._producer.write(
+                {there: batches[one].encode for there, one in here.items()}, extra_wait_s=extra_wait_s
+            )
         except BatchRefused as failure:
             for each in (failure, *failure.also):
                 self._refuse(here[each.partition], each, aborted_after_s=time.monotonic() - began_s)
@@ -336,8 +401,16 @@ class Rounds:
         # An attempt to connect can take seconds, for which all partitions wait.
         if is_passing and not has_aborted and error.code is not ErrorCode.NETWORK_EXCEPTION:
             first_s, longest_s = FIRST_RETRY_OF_MOVED_S, min(longest_s, RETRY_OF_MOVED_S_MAX)
-        pause_s = max(growing_pause_s(failures, first_s, longest_s), aborted_after_s or 0.0)
-        self._refusals[partition] = Refusal(str(error), failures, time.monotonic() + pause_s, is_passing, has_aborted)
+        if aborted_after_s is not None:
+            self._lasting.doubtful_at_s = time.monotonic() + aborted_after_s
+        took_s = max(aborted_after_s or 0.0, 0.0 if known is None else known.longest_s)
+        retry_at_s = time.monotonic() + growing_pause_s(failures, first_s, longest_s)
+        self._refusals[partition] = Refusal(str(error), failures, retry_at_s, is_passing, has_aborted, took_s)
+
+
+def _require_table(written: Written) -> None:
+    for (topic, _), error in written.refused.items():
+        raise KafkaError(error.code, f"the table of offsets, {topic}: {error.message}")
 
 
 def _in_batches(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:

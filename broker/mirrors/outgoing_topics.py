@@ -16,6 +16,7 @@ from millstream.broker.client.consumer import fetch_batch
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
+from millstream.broker.metadata import MetadataImage, MirrorState, TopicImage, is_internal
 from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.mirrors.setting_rules import Configs, Difference, copy_settings, deletes_more, is_own
 from millstream.broker.mirrors.settings import MirrorSettings
@@ -42,6 +43,16 @@ OTHER_RECORDS_ADVICE = (
     "delete the topic there"
 )
 _SETTING_REFUSED = (ErrorCode.INVALID_CONFIG, ErrorCode.POLICY_VIOLATION, ErrorCode.INVALID_REQUEST)
+
+
+def sent_topics(settings: MirrorSettings, image: MetadataImage) -> list[TopicImage]:
+    """The topics that the mirror copies. Copies of other mirrors are not among them until they are promoted."""
+    return [
+        topic
+        for name, topic in image.topics_by_name.items()
+        if not is_internal(name) and settings.copies_topic(name)
+        if (copy := image.mirror_topics.get(topic.topic_id)) is None or copy.state == MirrorState.STOPPED
+    ]
 
 
 def partition_counts(target: Client, names: Sequence[str]) -> dict[str, int]:

@@ -16,14 +16,25 @@ class Portion:
     def __init__(self, first_bytes: int, bytes_max: int) -> None:
         self.size_bytes = min(first_bytes, bytes_max)
         self._bytes_max = bytes_max
+        self._seconds_per_byte = 0.0
+
+    def seconds_for(self, size_bytes: int) -> float:
+        """How long a transfer would take at the last measured speed. 0 before the first one."""
+        return size_bytes * self._seconds_per_byte
 
     def took(self, size_bytes: int, seconds: float) -> None:
+        # A small transfer that was slow shows a delay, which says little about the speed.
+        is_full = 4 * size_bytes >= self.size_bytes
+        if is_full:
+            self._seconds_per_byte = seconds / size_bytes
         if seconds > GOAL_S:
-            # A small transfer that was slow shows a delay, which says little about the speed.
-            is_full = 4 * size_bytes >= self.size_bytes
             self._shrink_to(int(size_bytes * GOAL_S / seconds) if is_full else self.size_bytes // 2)
-        elif 4 * size_bytes >= self.size_bytes:
+        elif is_full:
             self.size_bytes = min(2 * self.size_bytes, self._bytes_max)
+
+    def was_too_slow(self, size_bytes: int, seconds: float) -> None:
+        """A transfer has failed after this time. The timeout can be shorter than GOAL_S."""
+        self._shrink_to(int(size_bytes * GOAL_S / max(seconds, 2 * GOAL_S)))
 
     def was_throttled(self) -> None:
         """The other cluster has transferred nothing, because so much exceeds a quota."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from millstream.broker.client.mirrors import Skipped
+
 # Reports one thing that was not copied: kind, name and reason.
 Skip = Callable[[str, str, str], None]
 
@@ -21,6 +23,12 @@ class Remarks:
     def report(self, skip: Skip) -> None:
         for (kind, setting, why), owners in sorted(self._found.items()):
             skip(kind, f"{setting} of {name_first(owners, self._owners)}", why)
+
+
+def skipped_by(work: Callable[[Skip], None]) -> list[Skipped]:
+    skipped: list[Skipped] = []
+    work(lambda *what: skipped.append(Skipped(*what)))
+    return skipped
 
 
 def name_first(names: Sequence[str], kind: str = "topics") -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -24,9 +25,10 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
 from millstream.broker.mirrors.copied_partition import CopiedPartition
 from millstream.broker.mirrors.mirrors import Mirrors
-from millstream.broker.mirrors.settings import shown
+from millstream.broker.mirrors.settings import MirrorSettings, shown
 from millstream.broker.services import Services
 from millstream.broker.services.other_nodes import ask_node, other_nodes
+from millstream.protocol import KafkaError
 from millstream.protocol.messages.internal import MirrorsRequest, MirrorsResponse
 
 ANSWER_TIMEOUT_MS = 5_000
@@ -184,8 +186,22 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
         status.topics = list(topics.values())
         found.append(status)
     found += [sender.status() for other, sender in mirrors.senders.items() if name in ("", other)]
+    for other, settings in list(mirrors.outgoing.items()):
+        if name in ("", other):
+            found.append(MirrorStatus(other, ends=(yield from _ends(mirrors.services, settings))))
     found += [MirrorStatus(other, problem=why) for other, why in mirrors.problems.items() if name in ("", other)]
     return found
+
+
+def _ends(services: Services, settings: MirrorSettings) -> Steps[dict[str, dict[int, int]]]:
+    """The thread of an outgoing mirror learns of new records only while its target answers."""
+    ends: dict[str, dict[int, int]] = {}
+    with suppress(KafkaError):  # matching the names takes too long. The thread reports that
+        for partition in list(services.partitions):
+            yield
+            if partition.is_leader and settings.copies_topic(partition.topic):
+                ends.setdefault(partition.topic, {})[partition.index] = partition.high_watermark
+    return ends
 
 
 def _delay(copy: CopiedPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
@@ -224,6 +240,7 @@ def _merged(
 ) -> Steps[list[MirrorStatus]]:
     """The metadata say which copies exist, and their states. The nodes add the progress."""
     live: dict[tuple[str, str, int], PartitionStatus] = {}
+    ends: dict[tuple[str, int], int] = {}
     for status in [status for answer in answers for status in answer]:
         known = statuses.get(status.name)
         if known is None:
@@ -232,7 +249,8 @@ def _merged(
         if status.node_id >= 0:
             known.node_id, known.refreshed_ms, known.skipped = status.node_id, status.refreshed_ms, status.skipped
         if known.settings.get("mirror.direction") == "out":
-            _add_outgoing(known, status.topics)  # the metadata do not have them
+            known.topics += status.topics  # the metadata do not have them
+            ends.update(((topic, index), end) for topic, found in status.ends.items() for index, end in found.items())
             continue
         if known.totals is not None and status.totals is not None:
             known.totals.add(status.totals.lag, status.totals.behind_ms)
@@ -241,6 +259,9 @@ def _merged(
             yield
             for each in topic.partitions:
                 live[status.name, topic.name, each.partition] = each
+    for status in statuses.values():
+        if status.settings.get("mirror.direction") == "out":
+            _complete_outgoing(status, ends)
     for name, rows in chosen.items():
         for row in rows:
             yield
@@ -253,11 +274,20 @@ def _merged(
     return sorted(statuses.values(), key=lambda each: each.name)
 
 
-def _add_outgoing(status: MirrorStatus, topics: list[TopicStatus]) -> None:
-    status.topics += topics
+def _complete_outgoing(status: MirrorStatus, ends: Mapping[tuple[str, int], int]) -> None:
+    """`ends` are the high watermarks that the leaders have reported."""
+    if status.node_id < 0:
+        status.problem = status.problem or "the node that runs this mirror has not begun, or does not answer"
+    for topic in status.topics:
+        for each in topic.partitions:
+            if each.end_offset >= 0 and (end := ends.get((topic.name, each.partition))) is not None:
+                each.source_end_offset = max(each.source_end_offset, end)
+                each.lag = max(0, each.source_end_offset - each.end_offset)
+                if each.state == STALLED and not (each.lag or each.reason or status.problem):
+                    each.state, each.behind_ms = MirrorState.MIRRORING.name, 0  # it has not had to wait for its turn
     if status.totals is None:
         return
-    for topic in topics:
+    for topic in status.topics:
         status.totals.topics += 1
         status.totals.partitions += len(topic.partitions)
         status.totals.states[topic.state] = status.totals.states.get(topic.state, 0) + 1

@@ -83,6 +83,13 @@ def test_no_transfer_outlasts_a_transaction_on_a_slow_line(bytes_per_s):
     assert all(GOAL_S / 2 < each <= 2 * GOAL_S for each in seconds[-10:])
 
 
+@pytest.mark.parametrize("timeout_s", [1, 30])
+def test_portion_shrinks_below_a_transfer_that_has_timed_out(timeout_s):
+    portion = Portion(50_000_000, 50_000_000)
+    portion.was_too_slow(1_000_000, timeout_s)
+    assert portion.size_bytes <= 500_000
+
+
 def test_portion_recovers_when_the_line_is_fast_again():
     portion = Portion(1_000_000, 10_000_000)
     for _ in range(20):

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import itertools
+import json
 import os
 import socket
 import threading
+from contextlib import contextmanager
 
 import pytest
 from support.mirrors import connected, until
@@ -14,6 +16,8 @@ from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
 
+from millstream.broker.cli.app import run
+from millstream.broker.client.client import GROUP_KEY, TRANSACTION_KEY
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
@@ -21,6 +25,7 @@ from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.protocol.messages.metadata import MetadataResponseBroker
 from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
+from millstream.protocol.messages.transactions import InitProducerIdResponse
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
 pytestmark = pytest.mark.slow
@@ -215,40 +220,167 @@ def test_partitions_whose_errors_end_the_transaction_do_not_stop_others(mirror, 
     until(lambda: [values(other.direct, broken, index) for index in range(4)] == [[b"x"]] * 4)
 
 
+@contextmanager
+def closed_port():
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        yield closed.getsockname()[1]
+
+
+def with_leader_at(port, name):
+    """A change for Metadata."""
+
+    def move_away(_, ask):
+        response = ask()
+        response.brokers.append(MetadataResponseBroker(node_id=99, host="127.0.0.1", port=port))
+        for each in [each for topic in response.topics if topic.name == name for each in topic.partitions]:
+            each.leader_id = 99
+        return response
+
+    return {ApiKey.METADATA: move_away}
+
+
+def with_coordinator_at(port, key_type):
+    def move_away(request, ask):
+        response = ask()
+        for each in response.coordinators if request.key_type == key_type else ():
+            each.node_id, each.port = 99, port
+        return response
+
+    return {ApiKey.FIND_COORDINATOR: move_away}
+
+
 @pytest.mark.parametrize("has_begun", [False, True], ids=["at once", "later"])
 def test_leader_that_cannot_be_reached_does_not_stop_others(has_begun, here, other, capfd):
     mirror = Commands(f"far-{has_begun}", here, capfd)
     far = f"{mirror.name}-far"
-
-    def move_away(_, ask):
-        response = ask()
-        response.brokers.append(MetadataResponseBroker(node_id=99, host="127.0.0.1", port=closed.getsockname()[1]))
-        for each in [each for topic in response.topics if topic.name == far for each in topic.partitions]:
-            each.leader_id = 99
-        return response
-
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
+    with closed_port() as port:
         for topic in (mirror.name, far):
             create_topic(here, topic)
         if not has_begun:
-            other.changes[ApiKey.METADATA] = move_away
+            other.changes |= with_leader_at(port, far)
         mirror.create("--to", other.bootstrap)
         if has_begun:
             until(lambda: len(mirror.states()) == 2)
-            other.changes[ApiKey.METADATA] = move_away
+            other.changes |= with_leader_at(port, far)
         for topic in (far, mirror.name):
             write(here, topic, numbers(0, 10))
 
         until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
-        until(lambda: f"127.0.0.1:{closed.getsockname()[1]}" in mirror.run("status")[1])
-        assert mirror.states().get(f"{far}-0") != "MIRRORING"
+        until(lambda: f"127.0.0.1:{port}" in mirror.run("status")[1])
+        assert mirror.states()[f"{far}-0"] == "STALLED"
         other.changes.clear()
     until(lambda: values(other.direct, far) == numbers(0, 10))
     assert not mirror.run("delete")[0]
 
 
-def test_record_that_is_too_large_for_the_line_does_not_stop_others(mirror, here, other):
+def lags(mirror):
+    return {topic.name: topic.partitions[0].lag for topic in mirror.status().topics}
+
+
+@pytest.mark.parametrize("has_begun", [False, True], ids=["at once", "later"])
+@pytest.mark.parametrize("part", ["coordinator", "table"])
+def test_mirror_that_cannot_reach_what_all_records_need_is_stalled(part, has_begun, here, other, capfd):
+    mirror = Commands(f"no-{part}-{has_begun}", here, capfd)
+    topics = [f"{mirror.name}-{number}" for number in range(2)]
+    for topic in topics:
+        write(here, topic, numbers(0, 5))
+    with closed_port() as port:
+        table = f"mirror-offsets.{mirror.name}.internal"
+        away = with_leader_at(port, table) if part == "table" else with_coordinator_at(port, TRANSACTION_KEY)
+        other.changes |= {} if has_begun else away
+        mirror.create("--to", other.bootstrap, "--set=request.timeout.ms=2000", f"--set=groups.include={mirror.name}")
+        if has_begun:
+            until(lambda: lags(mirror) == dict.fromkeys(topics, 0))
+            other.changes |= away
+        for topic in topics:
+            write(here, topic, numbers(5, 10))
+            assert lags(mirror).get(topic) != 0
+
+        until(lambda: list(mirror.states().values()) == ["STALLED"] * 2 and f":{port}" in mirror.status().problem)
+        capfd.readouterr()
+        assert not run(["mirrors", "list", "--json", "-b", here])
+        assert [each["stalled"] for each in json.loads(capfd.readouterr().out) if each["name"] == mirror.name] == [2]
+        assert mirror.run("sync")[0] == 1
+        if has_begun and part == "coordinator":
+            with connected(here) as source, connected(other.direct) as target:
+                commit_offsets(source, mirror.name, {(topics[0], 0): 3})
+                until(lambda: committed_offsets(target, mirror.name) == {(topics[0], 0): 3})
+        other.changes.clear()
+    until(lambda: [values(other.direct, topic) for topic in topics] == [numbers(0, 10)] * 2)
+    with connected(other.direct) as client:
+        assert Log(client, (topics[0], 0)).end() <= 12  # two markers, and no aborted record
+    assert not mirror.run("delete")[0]
+
+
+def test_error_is_shown_while_it_is_retried_until_a_long_timeout(mirror, here, other):
+    write(here, mirror.name, numbers(0, 5))
+    with closed_port() as port:
+        other.changes |= with_coordinator_at(port, TRANSACTION_KEY)
+        mirror.create("--to", other.bootstrap, "--set=request.timeout.ms=600000")
+        until(lambda: list(mirror.states().values()) == ["STALLED"] and f":{port}" in mirror.status().problem)
+        other.changes.clear()
+    until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
+
+
+def test_records_do_not_wait_for_the_coordinator_of_a_group(mirror, here, other):
+    write(here, mirror.name, numbers(0, 5))
+    with connected(here) as client:
+        commit_offsets(client, mirror.name, {(mirror.name, 0): 3})
+    with closed_port() as port:
+        [move_away], was_asked = with_coordinator_at(port, GROUP_KEY).values(), threading.Event()
+
+        def note(request, ask):
+            if request.key_type == GROUP_KEY:
+                was_asked.set()
+            return move_away(request, ask)
+
+        other.changes[ApiKey.FIND_COORDINATOR] = note
+        mirror.create("--to", other.bootstrap, "--set=request.timeout.ms=600000", f"--set=groups.include={mirror.name}")
+        until(was_asked.is_set)
+        write(here, mirror.name, numbers(5, 10))
+        until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+        other.changes.clear()
+
+
+def test_target_that_allows_only_short_transactions_gets_records(mirror, here, other):
+    def limit(request, ask):
+        if request.transaction_timeout_ms > 20_000:
+            return InitProducerIdResponse(error_code=ErrorCode.INVALID_TRANSACTION_TIMEOUT)
+        return ask()
+
+    other.changes[ApiKey.INIT_PRODUCER_ID] = limit
+    write(here, mirror.name, numbers(0, 5))
+    mirror.create("--to", other.bootstrap)
+    until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
+
+
+@pytest.mark.parametrize("timeout_s", [1, pytest.param(8, marks=pytest.mark.exhaustive)])
+def test_record_that_needs_longer_than_the_timeout_gets_more_time(timeout_s, here, other, capfd):
+    mirror, timeouts_ms = Commands(f"patient-{timeout_s}", here, capfd), []
+
+    def note(request, ask):
+        timeouts_ms.append(request.transaction_timeout_ms)
+        return ask()
+
+    def slow_line(request, ask):
+        if any(topic.name == mirror.name for topic in request.topic_data):
+            threading.Event().wait(timeout_s + 0.5)
+        return ask()
+
+    other.changes |= {ApiKey.PRODUCE: slow_line, ApiKey.INIT_PRODUCER_ID: note}
+    video = os.urandom(500_000)
+    write(here, mirror.name, [video])
+    mirror.create("--to", other.bootstrap, f"--set=request.timeout.ms={timeout_s}000")
+
+    until(lambda: values(other.direct, mirror.name) == [video])
+    assert timeout_s < 8 or max(timeouts_ms) > 60_000
+    assert not mirror.run("delete")[0]
+
+
+@pytest.mark.parametrize("size_bytes", [500_000, 10], ids=["too large for the line", "small"])
+def test_record_without_an_answer_does_not_stop_others(size_bytes, here, other, capfd):
+    mirror = Commands(f"unanswered-{size_bytes}", here, capfd)
     large, small, is_fast = f"{mirror.name}-a", f"{mirror.name}-b", threading.Event()
 
     def delay(request, ask):
@@ -258,7 +390,7 @@ def test_record_that_is_too_large_for_the_line_does_not_stop_others(mirror, here
         return ask()
 
     other.changes[ApiKey.PRODUCE] = delay
-    video = os.urandom(500_000)
+    video = os.urandom(size_bytes)
     write(here, large, [video])
     write(here, small, numbers(0, 10))
     mirror.create("--to", other.bootstrap, "--set", "request.timeout.ms=2000")
@@ -267,6 +399,7 @@ def test_record_that_is_too_large_for_the_line_does_not_stop_others(mirror, here
     assert mirror.states()[f"{large}-0"] == "STALLED"
     is_fast.set()
     until(lambda: values(other.direct, large) == [video])
+    assert not mirror.run("delete")[0]
 
 
 def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
