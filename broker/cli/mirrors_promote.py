@@ -16,6 +16,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import (
     COPY_LATE,
+    NOT_CHECKED,
     STOPPED,
     ChangeTopics,
     Outcome,
@@ -42,7 +43,10 @@ def sync(client: Client, name: Name) -> None:
         end_with_differences(f"the clusters differ. To compare everything: millstream mirrors verify {name}")
     if outcome.refusals:
         raise ClientError("wait until all records are copied, and run this again")
-    say("Everything else is copied." if outcome.messages else "Everything is copied.")
+    if any(message.startswith(NOT_CHECKED) for message in outcome.messages):
+        say("Nothing else is known to be missing.")
+    else:
+        say("Everything else is copied." if outcome.messages else "Everything is copied.")
 
 
 def promote(
@@ -57,9 +61,9 @@ def promote(
 ) -> None:
     """Make copies ordinary topics that accept records. Nothing is lost.
 
-    First stop the producers at the source. This command waits until everything is copied. If the source does not
-    answer, it refuses: then use `failover`. With exit status 1, nothing has changed. With 3, copies were promoted, but
-    something needs attention.
+    First stop the producers at the source. This command waits until everything is copied, and up to 40 seconds more if
+    the next record of a slow producer is due. If the source does not answer, it refuses: then use `failover`. With exit
+    status 1, nothing has changed. With 3, copies were promoted, but something needs attention.
     """
     outcome = _promote(client, ChangeTopics(name, "promote", topics, dry_run), wait_s=0 if dry_run else wait)
     if dry_run:

@@ -46,7 +46,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
             "failed": sum(topic.state == "FAILED" or _has_failed(topic) for topic in status.topics),
             "stalled": sum(any(each.state == STALLED for each in topic.partitions) for topic in status.topics),
             "lag": _total_lag(status),
-            "problem": status.problem or None,
+            "problem": status.problem or _late_problem(status),
         }
         for status in describe_mirrors(client)
     ]
@@ -60,6 +60,11 @@ def list_all(client: Client, as_json: Json = False) -> None:
         "problem": "PROBLEM",
     }
     show_rows(rows, columns=columns, as_json=as_json, empty="There are no mirrors.")
+
+
+def _late_problem(status: MirrorStatus) -> str | None:
+    """As the last refresh has found."""
+    return next((f"{LATE}: {each.name}: {each.why}" for each in status.skipped if each.kind == LATE), None)
 
 
 def _has_failed(topic: TopicStatus) -> bool:

@@ -20,6 +20,7 @@ replicate them as always. One node looks for new topics and for everything else 
 | `verify.py`, `late_records.py` | compare both sides as a client; `checks.py` does so on a node |
 | `mirrors.py` | the mirrors of a node |
 | `commands.py`, `moving.py` | carry out the commands; `completeness.py` finds out what the copies lack |
+| `rhythms.py` | whether a slow producer may still write to the source |
 
 Without a mirror, a node does not import this package.
 """

@@ -1,4 +1,5 @@
-"""Names what belongs to a whole cluster, and is never copied: settings of brokers, quotas, users and replicas.
+"""Names what belongs to a whole cluster, and is never copied: settings of brokers, quotas, users, replicas, and
+subscriptions to the metrics of clients.
 
 They would change what the other clients of the copy's cluster get. Passwords cannot even be read.
 """
@@ -9,7 +10,7 @@ import re
 from collections.abc import Collection
 
 from millstream.broker.client.client import Client
-from millstream.broker.client.configs import describe_configs
+from millstream.broker.client.configs import describe_configs, list_configured
 from millstream.broker.client.errors import check
 from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.mirrors.setting_rules import Configs, Difference, differences
@@ -40,7 +41,8 @@ UNREAD = "cluster-wide settings"
 def name_cluster_differences(skip: Skip, source: Client, target: Client) -> None:
     """Raises ClientError."""
     unread: dict[str, list[str]] = {}
-    for what, compare in (("settings of brokers", _brokers), ("quotas", _quotas), ("users", _users)):
+    comparisons = {"settings of brokers": _brokers, "quotas": _quotas, "users": _users, "client metrics": _metrics}
+    for what, compare in comparisons.items():
         try:
             compare(skip, source, target)
         except KafkaError as error:
@@ -114,6 +116,13 @@ def _quotas_of(client: Client) -> set[str]:
             owners = sorted(f"{each.entity_type} {each.entity_name or '(default)'}" for each in entry.entity)
             found |= {f"{value.key}={value.value:.15g} of {' and '.join(owners)}" for value in entry.values}
     return found
+
+
+def _metrics(skip: Skip, source: Client, target: Client) -> None:
+    theirs = set(list_configured(source, ResourceType.CLIENT_METRICS))
+    if theirs and (missing := sorted(theirs.difference(list_configured(target, ResourceType.CLIENT_METRICS)))):
+        why = "subscriptions are not copied. To create one: millstream configs alter client-metrics"
+        skip("client metrics", name_first(missing, "subscriptions"), why)
 
 
 def _users(skip: Skip, source: Client, target: Client) -> None:

@@ -23,10 +23,11 @@ HAS_MEMBERS = (
     ErrorCode.STALE_MEMBER_EPOCH,
     ErrorCode.NON_EMPTY_GROUP,
 )
+FINISHED_JOBS = "finished jobs"
 KEEPS_OWN = "it has members at the copy, so it keeps its offsets"
 
 
-def _repeated(position: SharePosition) -> str:
+def why_repeated(position: SharePosition) -> str:
     if position.finished is None:
         return f"the source does not say whether the group has finished records after offset {position.start}"
     return (
@@ -96,7 +97,7 @@ class GroupCopier:
         for one, position in share_positions(source, group, self.topics).items():
             offsets[self._copy_of(one)] = position.start
             if position.finished != 0:
-                self.skip("finished jobs", "of {} in {}-{}".format(group, *one), _repeated(position))
+                self.skip(FINISHED_JOBS, "of {} in {}-{}".format(group, *one), why_repeated(position))
         if not offsets:
             return
         try:

@@ -16,16 +16,17 @@ from millstream.broker.client.groups import list_groups
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
-from millstream.broker.mirrors.setting_rules import Configs, Difference, copy_settings, is_own, plan
+from millstream.broker.mirrors.setting_rules import Configs, Difference, copy_settings, differences, is_own, plan
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 
 KIND = "group setting"
+DEFAULT_PACE = "default of groups"
 DEAD_LETTER_QUEUE = "errors.deadletterqueue.topic.name"
 # The settings that each type of group uses.
 PREFIXES = {"consumer": ("consumer.",), "share": ("share.", "errors."), "streams": ("streams.",)}
-# How often a coordinator works. Each broker has defaults that suit it, and Kafka refuses ours.
+# How often a coordinator works. Each broker has defaults that suit it, and Kafka refuses ours. They are only named.
 _PACE = (".heartbeat.interval.ms", ".assignment.interval.ms")
 # The answers of releases in which groups have no settings.
 _WITHOUT_SETTINGS = (ErrorCode.INVALID_REQUEST, ErrorCode.UNSUPPORTED_VERSION)
@@ -65,14 +66,19 @@ def _never(setting: str) -> bool:
 def settings_of_groups(
     settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
 ) -> Iterator[tuple[str, Configs, Configs]]:
-    """The groups that need attention, with their settings at the source and at the copy."""
+    """The groups that need attention, with their settings at the source and at the copy.
+
+    Different defaults of the pace are named through `skip`."""
     if not _has_group_settings(source):
         return
     types = {each.group_id: each.group_type.lower() for each in list_groups(source)}
     names = sorted(filter(settings.copies_group, {*types, *_configured(source, skip)}))
     theirs, ours = (_described(client, names, skip) for client in (source, target))
+    paces: dict[Difference, list[str]] = {}
     for group, configs in theirs.items():
         here = ours.get(group, {})
+        for each in other_paces(types.get(group, ""), configs, here):
+            paces.setdefault(each, []).append(group)
         used = settings_that_count(types.get(group, ""), configs, here)
         sides = (
             _for_copies({name: configs[name] for name in used if name in configs}, settings, topics),
@@ -81,14 +87,28 @@ def settings_of_groups(
         has_work = any(plan(*sides, _never, lambda _: "")) or is_own(configs, DEAD_LETTER_QUEUE)
         if has_work and (group not in types or _may_read(source, group, types[group], topics)):
             yield group, *sides
+    for each, groups in sorted(paces.items()):
+        if any(_may_read(source, group, types[group], topics) for group in groups):
+            skip(DEFAULT_PACE, each.setting, f"{each.text}. Each cluster keeps the default that suits its brokers")
+
+
+def other_paces(group_type: str, source: Configs, copy: Configs) -> list[Difference]:
+    """The intervals that a group of this type uses, and for which the two sides have different defaults."""
+    used = [name for name in source if name.startswith(PREFIXES.get(group_type, ())) and name in copy]
+    paces = [name for name in used if _is_default_pace(name, source, copy)]
+    return differences(*({name: side[name] for name in paces} for side in (source, copy)))
+
+
+def _is_default_pace(name: str, *sides: Configs) -> bool:
+    origins = {side[name].config_source for side in sides if name in side}
+    return name.endswith(_PACE) and origins == {ConfigSource.DEFAULT}
 
 
 def settings_that_count(group_type: str, *sides: Configs) -> list[str]:
     def counts(name: str) -> bool:
         origins = {side[name].config_source for side in sides if name in side}
-        if name.endswith(_PACE) and origins == {ConfigSource.DEFAULT}:
-            return False
-        return name.startswith(PREFIXES.get(group_type, ())) or ConfigSource.GROUP in origins
+        is_used = name.startswith(PREFIXES.get(group_type, ())) or ConfigSource.GROUP in origins
+        return is_used and not _is_default_pace(name, *sides)
 
     return sorted(filter(counts, {name for side in sides for name in side}))
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import (
+    NOT_CHECKED,
     ChangeTopics,
     Outcome,
     Skipped,
@@ -20,11 +21,13 @@ from millstream.broker.controller.mirrors import (
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.mirrors.checks import Checks
 from millstream.broker.mirrors.completeness import (
+    Missing,
     at_risk,
     final_end,
     find_missing,
     known_losses,
     not_sent,
+    still_growing,
     without_source,
 )
 from millstream.broker.mirrors.link import require_same_cluster
@@ -39,6 +42,7 @@ from millstream.broker.mirrors.refresh import (
     new_topics,
     wanted_topics,
 )
+from millstream.broker.mirrors.rhythms import read_rhythms
 from millstream.broker.mirrors.run import MirrorRun
 from millstream.broker.mirrors.settings import (
     MirrorSettings,
@@ -59,7 +63,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 NAMED_MAX = 5
 # How long `failover` waits to learn where the copies end. A partition without a leader does not report it.
 ENDS_WAIT_S_MAX = 5.0
-# `promote` assumes that the producers have stopped when the source has got no record for so long.
+# `promote` assumes that the producers have stopped when the source has got no record for so long, or longer if they
+# were slow.
 QUIET_S = 1.0
 # How long the status waits to learn whether the source has got records after the promotion.
 BRIEFLY_S = 3.0
@@ -144,7 +149,7 @@ async def _prepare_promotion(
 ) -> None:
     """Copy what is left besides records. `outcome` gets refusals if the copies are not complete."""
     missing = await find_missing(mirrors.link(command.name), topics)
-    outcome.refusals, quiet_at_s = missing.refusals, time.monotonic() + QUIET_S
+    outcome.refusals, quiet_since_s = missing.refusals, time.monotonic()
     if outcome.refusals:
         if missing.has_new_partitions and not command.dry_run:
             await _copy_the_rest(mirrors, command.name)
@@ -154,7 +159,14 @@ async def _prepare_promotion(
     if differences:
         advice = f"To compare everything: millstream mirrors verify {command.name}. To write here anyway: failover"
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"{differences[0]} Nothing has changed. {advice}")
+    slow_until_s = await _expect_slow_producers(mirrors, command.name, missing, outcome)
     if command.dry_run:
+        return
+    # Before the offsets of groups are copied, so that these are fresh.
+    while not outcome.refusals and (left_s := slow_until_s - time.monotonic()) > QUIET_S:
+        await asyncio.sleep(min(QUIET_S, left_s - QUIET_S))
+        outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
+    if outcome.refusals:
         return
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
@@ -170,12 +182,28 @@ async def _prepare_promotion(
         if each.name == ALL and each.kind in without
     ]
     if not outcome.refusals:
-        await asyncio.sleep(quiet_at_s - time.monotonic())
-        ends = (await find_missing(mirrors.link(command.name), topics)).ends
-        growing = [
-            one for one, end in ends.items() if one not in missing.ends or end.offset != missing.ends[one].offset
-        ]
-        outcome.refusals = ["{}-{} still gets records at the source".format(*one) for one in growing]
+        await asyncio.sleep(max(quiet_since_s + QUIET_S, slow_until_s) - time.monotonic())
+        outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
+
+
+async def _expect_slow_producers(mirrors: Mirrors, name: str, missing: Missing, outcome: Outcome) -> float:
+    """Until when the source must stay quiet, by the monotonic clock. `outcome` gets the topics that are too slow."""
+    settings, began_s = mirrors.link(name).settings, time.monotonic()
+    partitions = [(settings.source_name(topic), index) for topic, index in missing.ends]
+    try:
+        rhythms = await ask_once(name, settings, lambda client: read_rhythms(client, partitions))
+    except KafkaError as error:
+        outcome.messages.append(_doubt(Skipped("slow producers", ALL, error.message)))
+        return began_s
+    slow = [(topic, each) for topic, each in sorted(rhythms.items()) if not each.is_worth_waiting and each.pauses > 1]
+    for topic, each in slow[:NAMED_MAX]:
+        outcome.messages.append(
+            f"{topic} got records about every {each.pause_s:.0f} s at the source, the last ones {each.age_s:.0f} s "
+            f"ago. If their producer still runs, `millstream mirrors status {name}` will name its late records."
+        )
+    if len(slow) > NAMED_MAX:
+        outcome.messages.append(f"{len(slow) - NAMED_MAX} more topics may still have a slow producer.")
+    return began_s + max((each.undecided_s for each in rhythms.values() if each.is_worth_waiting), default=0.0)
 
 
 async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus], outcome: Outcome) -> list[str]:
@@ -186,6 +214,8 @@ async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]
         outcome.messages.append(_doubt(Skipped("records", ALL, error.message)))
         return []
     outcome.messages += map(_doubt, report.unchecked[:NAMED_MAX])
+    if len(report.unchecked) > NAMED_MAX:
+        outcome.messages.append(f"{NOT_CHECKED}: {len(report.unchecked) - NAMED_MAX} more partitions or topics.")
     return [f"Differs: {each.kind} {each.name}: {each.why}." for each in report.differences]
 
 
@@ -274,6 +304,8 @@ async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) 
         messages=[*map(_sentence, skipped), *known_losses(status.topics)],
         refusals=not_sent(status.topics, ends) if status.topics else ["nothing is copied yet"],
     )
+    if status.problem:
+        outcome.messages.append(f"Problem: {status.problem}")
     if not outcome.refusals:
         outcome.differences = await _spot_check(mirrors, name, status.topics, outcome)
     return outcome
@@ -284,7 +316,7 @@ def _sentence(skipped: Skipped) -> str:
 
 
 def _doubt(skipped: Skipped) -> str:
-    return f"Not checked: {skipped.kind} {skipped.name}: {skipped.why}."
+    return f"{NOT_CHECKED}: {skipped.kind} {skipped.name}: {skipped.why}."
 
 
 async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:

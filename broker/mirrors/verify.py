@@ -23,11 +23,12 @@ from millstream.broker.client.group_members import SHARE_PROTOCOL
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
-from millstream.broker.client.share_groups import share_positions
+from millstream.broker.client.share_groups import SharePosition, share_positions
 from millstream.broker.metadata_log import uuid_text
 from millstream.broker.mirrors.acl_rules import name_missing_acls
 from millstream.broker.mirrors.cluster_differences import UNREAD, name_cluster_differences, name_fewer_replicas
-from millstream.broker.mirrors.group_settings import settings_of_groups
+from millstream.broker.mirrors.group_offsets import FINISHED_JOBS, why_repeated
+from millstream.broker.mirrors.group_settings import DEFAULT_PACE, settings_of_groups
 from millstream.broker.mirrors.late_records import LateRecords
 from millstream.broker.mirrors.outgoing_groups import Translator
 from millstream.broker.mirrors.outgoing_offsets import PartitionOffsets, read_table
@@ -45,6 +46,8 @@ SAMPLE_OFFSETS = 100
 SPOT_OFFSETS = 20
 # A spot check compares partitions in random order, until all are done or this time is up.
 SPOT_S_MAX = 5.0
+READS_ALL = "`millstream mirrors verify` without --sample compares everything"
+COMPACTION_LAG = "min.compaction.lag.ms"
 # The kinds with which other modules report what they cannot read.
 _UNREAD_KINDS = (UNREAD, "acls", "group settings")
 
@@ -86,8 +89,10 @@ class Verifier:
     def spot_check(self) -> None:
         """Compare the first and the last records of partitions. Those that are not copied yet do not count."""
         until_s, pairs = time.monotonic() + SPOT_S_MAX, self._pairs(lambda *_: None)
-        for source, copy in random.sample(pairs, len(pairs)):
+        for number, (source, copy) in enumerate(random.sample(pairs, len(pairs))):
             if time.monotonic() > until_s:
+                name = f"of {len(pairs) - number} of {len(pairs)} partitions"
+                self.report.unchecked.insert(0, Skipped(RECORDS, name, f"the time was up. {READS_ALL}"))
                 break
             with self._checking(RECORDS, str(source.log)):
                 self._compare(source, copy, lambda stretches: sampled(stretches, 2, SPOT_OFFSETS))
@@ -129,8 +134,11 @@ class Verifier:
                     self._differs("schema", name_first(missing, "schemas"), "the copy lacks it, or has another one")
 
     def _differs(self, kind: str, name: str, why: str) -> None:
-        found = self.report.unchecked if kind in _UNREAD_KINDS else self.report.differences
-        found.append(Skipped(kind, name, why))
+        if kind == DEFAULT_PACE:
+            self._is_meant(kind, name, why)
+        else:
+            found = self.report.unchecked if kind in _UNREAD_KINDS else self.report.differences
+            found.append(Skipped(kind, name, why))
 
     def _is_meant(self, kind: str, name: str, why: str) -> None:
         self.report.excluded.append(Skipped(kind, name, why))
@@ -194,6 +202,9 @@ class Verifier:
         if comparison.expired:
             why = f"retention has deleted {comparison.expired} records at the copy, and not yet at the source"
             self._is_meant(RECORDS, str(source.log), why)
+        if comparison.in_doubt:
+            why = f"only one side has {comparison.in_doubt} of the sample, perhaps because of compaction. {READS_ALL}"
+            self.report.unchecked.append(Skipped(RECORDS, str(source.log), why))
         if produced.has_append_time:
             why = "the target replaces their timestamps, because of message.timestamp.type=LogAppendTime"
             self._is_meant(RECORDS, str(source.log), why)
@@ -230,13 +241,8 @@ class Verifier:
             for side, each in zip(self._configs, (topic, self._settings.copy_name(topic)), strict=True)
         )
         is_compacted = any("compact" in side.get(POLICY, "") for side in (theirs, ours))
-        if "delete" not in theirs.get(POLICY, ""):
-            return Cleanup(is_compacted)
-        if theirs.get("retention.bytes", "").isdecimal() and theirs["retention.bytes"] == ours.get("retention.bytes"):
-            return Cleanup(is_compacted, math.inf)
-        if theirs.get("retention.ms", "").isdecimal():
-            return Cleanup(is_compacted, time.time() * 1000 - int(theirs["retention.ms"]))
-        return Cleanup(is_compacted)
+        lag = "" if self._settings.excludes_setting(COMPACTION_LAG) else theirs.get(COMPACTION_LAG, "")
+        return Cleanup(is_compacted, _expired_before_ms(theirs, ours), int(lag) if lag.isdecimal() else 0)
 
     # --- settings and groups ----------------------------------------------------------------------------------------
 
@@ -280,26 +286,43 @@ class Verifier:
                     theirs = _offsets(self._source, group.group_id, self._topics, is_share=is_share)
                     ours = _offsets(self._target, group.group_id, copies, is_share=is_share) if theirs else {}
                     self.report.groups += bool(theirs)
-                    for one, offset in sorted(theirs.items()):
-                        self._compare_offset(group.group_id, one, offset, ours)
+                    for one, position in sorted(theirs.items()):
+                        self._compare_offset(group.group_id, one, position, ours)
 
-    def _compare_offset(self, group: str, one: TopicPartition, offset: int, ours: Mapping[TopicPartition, int]) -> None:
-        copy, wanted = Log(self._target, (self._settings.copy_name(one[0]), one[1])), offset
+    def _compare_offset(
+        self, group: str, one: TopicPartition, position: SharePosition, ours: Mapping[TopicPartition, SharePosition]
+    ) -> None:
+        copy, wanted = Log(self._target, (self._settings.copy_name(one[0]), one[1])), position.start
         if self._is_outgoing:
-            translated = Translator(self._settings, self._table, self._differs, self._source, self._target)(one, offset)
+            translated = Translator(self._settings, self._table, self._differs, self._source, self._target)(one, wanted)
             if translated is None:
                 return  # the partition has no records, or they are named as missing
             wanted = translated
         # Later offsets of the source belong to late records, or to those of the way back.
-        found, wanted = ours.get(copy.partition), min(wanted, self._promoted.get(copy.partition, wanted))
+        found = ours[copy.partition].start if copy.partition in ours else None
+        promoted = self._promoted.get(copy.partition, math.inf)
+        name, wanted = "{} in {}-{}".format(group, *one), int(min(wanted, promoted))
+        # A group that has gone on at the copy has got them again already.
+        if position.finished != 0 and wanted < promoted and (found is None or found <= wanted):
+            remarks = self.report.unchecked if position.finished is None else self.report.differences
+            remarks.append(Skipped(FINISHED_JOBS, f"of {name}", why_repeated(position)))
         if found == wanted or (found is not None and found > wanted and copy.partition[0] in self._promoted_topics):
             return
         if found is not None and _lead_to_same_record(copy, *sorted((found, wanted))):
             return
-        name = "{} in {}-{}".format(group, *one)
         self._differs(
             "offset", name, f"it must be {wanted} at the copy, and is {'missing' if found is None else found}"
         )
+
+
+def _expired_before_ms(theirs: Mapping[str, str], ours: Mapping[str, str]) -> float:
+    """The copy may have deleted older records. The arguments are the settings of source and copy."""
+    if "delete" not in theirs.get(POLICY, ""):
+        return -math.inf
+    if theirs.get("retention.bytes", "").isdecimal() and theirs["retention.bytes"] == ours.get("retention.bytes"):
+        return math.inf
+    retention_ms = theirs.get("retention.ms", "")
+    return time.time() * 1000 - int(retention_ms) if retention_ms.isdecimal() else -math.inf
 
 
 def _lead_to_same_record(log: Log, lower: int, higher: int) -> bool:
@@ -315,11 +338,15 @@ def _sides(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartit
     return {one: Side(Log(client, one), starts[one], ends[one], ends[one] < high_watermarks[one]) for one in led}
 
 
-def _offsets(client: Client, group: str, topics: Collection[str], *, is_share: bool) -> dict[TopicPartition, int]:
+def _offsets(
+    client: Client, group: str, topics: Collection[str], *, is_share: bool
+) -> dict[TopicPartition, SharePosition]:
+    """Other groups than share groups finish their records in order."""
     try:
         if is_share:
-            return {one: position.start for one, position in share_positions(client, group, topics).items()}
-        return {one: offset for one, offset in committed_offsets(client, group).items() if one[0] in topics}
+            return share_positions(client, group, topics)
+        committed = committed_offsets(client, group).items()
+        return {one: SharePosition(offset, 0) for one, offset in committed if one[0] in topics}
     except KafkaError as error:
         if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
             raise

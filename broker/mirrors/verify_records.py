@@ -1,25 +1,23 @@
 """Compares the committed records of a partition and its copy: key, value, headers and timestamp.
 
-Compaction removes records on each side at its own time. So in a compacted topic, a record that only one side has is no
-difference, as long as each key has the same newest value on both sides. Likewise, the copy may have deleted records
-that the source is about to delete.
+In a compacted topic, a record that only one side has can be right (`verify_compacted.py`). Likewise, the copy may have
+deleted records that the source is about to delete.
 """
 
 from __future__ import annotations
 
 import math
 import random
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, filterfalse, islice, repeat, zip_longest
 from typing import NamedTuple
 
 from millstream.broker.client.comparing import Log, has_same_content
-from millstream.broker.client.errors import ClientError
 from millstream.broker.mirrors.outgoing_records import Run
+from millstream.broker.mirrors.verify_compacted import ALL_HASHES, KEYS_MAX, LoneRecords, NewestValues
 from millstream.protocol.records import Record
 
-# The keys of one compacted partition whose newest values are kept in memory.
-KEYS_MAX = 2_000_000
 CHANGED = "{count} records differ, the first at offset {offset} of the source"
 MISSING = "the copy lacks {count} records, the first at offset {offset} of the source"
 EXTRA = "only the copy has {count} records, the first at its offset {offset}"
@@ -37,6 +35,10 @@ class Stretch(NamedTuple):
     source: range
     copy: range
     is_aligned: bool = True
+
+    @property
+    def shift(self) -> int:
+        return self.copy.start - self.source.start
 
     def part(self, first: int, count: int) -> Stretch:
         return Stretch(self.source[first : first + count], self.copy[first : first + count])
@@ -84,10 +86,11 @@ def sampled(stretches: Sequence[Stretch], count: int, offsets: int) -> list[Stre
 
 
 class Cleanup(NamedTuple):
-    """What a topic may remove: older values of a key, and the records before a time."""
+    """What a topic may remove: the records before a time, and older values of a key after `compaction_lag_ms`."""
 
     is_compacted: bool = False
     expired_before_ms: float = -math.inf
+    compaction_lag_ms: int = 0
 
 
 class Comparison:
@@ -104,50 +107,90 @@ class Comparison:
         self.compared = 0
         # Records that only the copy has deleted so far.
         self.expired = 0
+        # Records of a sample that only one side has. Compaction may or may not have removed them from the other one.
+        self.in_doubt = 0
         self._match = match
         self._sides = source, copy
-        self._is_compacted, self._expired_before_ms = cleanup
+        self._is_compacted, self._expired_before_ms, self._compaction_lag_ms = cleanup
         self._late_from = source.end if late_from is None else late_from
         # By sentence: how many, and the first offset.
         self._found: dict[str, tuple[int, int]] = {}
-        # By key: the offset and a hash of its newest value, for each side.
-        self._newest: tuple[dict[bytes | None, tuple[int, int]], ...] = ({}, {})
+        self._are_all_equal = True
 
-    def of_all(self, stretches: Sequence[Stretch]) -> list[str]:
-        """The differences, as sentences. The stretches must follow each other."""
-        if stretches:
-            source = _Cursor(self._sides[0], stretches[0].source.start, stretches[-1].source.stop)
-            copy = _Cursor(self._sides[1], stretches[0].copy.start, stretches[-1].copy.stop)
-            for stretch in stretches:
-                self._compare(stretch, source.until(stretch.source.stop), copy.until(stretch.copy.stop))
-            self._compare_newest(stretches[-1])
+    def of_all(self, stretches: Sequence[Stretch], keys_max: int = KEYS_MAX) -> list[str]:
+        """The differences, as sentences. The stretches must follow each other.
+
+        A compacted partition with more than `keys_max` keys is read several times, unless all records are equal."""
+        if not stretches:
+            return []
+        postponed, expired = self._pass(stretches, NewestValues(ALL_HASHES, keys_max), self._compare), self.expired
+        while postponed and not self._are_all_equal:
+            postponed += self._pass(stretches, NewestValues(postponed.pop(), keys_max), lambda *_: None)
+        self.expired = expired
         return self._sentences()
 
     def of_sample(self, stretches: Sequence[Stretch]) -> list[str]:
+        lone = LoneRecords()
         for stretch in stretches:
-            self._compare(stretch, *self._read(stretch))
+            for pair in filterfalse(self._is_late, self._paired(stretch, *self._read(stretch))):
+                self._compare(stretch, *pair)
+                if self._is_compacted and not self._is_lost(stretch, *pair):
+                    lone.note(pair, stretch.shift)
+        for number, side in enumerate(self._sides):
+            if lone:
+                end = side.log.end()
+                start = lone.search_start(number, end)
+                lone.search(number, start, side.log.records(max(start, side.start), end))
+        certain, self.in_doubt = lone.result()
+        for each in certain:
+            self._add((MISSING, EXTRA)[each.side], each.offsets[each.side])
         return self._sentences()
 
-    def _compare(self, stretch: Stretch, source: Iterator[Record], copy: Iterator[Record]) -> None:
-        for ours, theirs in self._paired(stretch, source, copy):
-            if theirs is None and ours is not None and ours.offset >= self._late_from:
-                continue
-            self.compared += ours is not None
-            if self._is_compacted:
-                self._note_newest(ours, theirs)
-            if ours is not None and theirs is not None:
-                if (stretch.is_aligned or not self._is_compacted) and not self._match(ours, theirs):
-                    self._add(CHANGED, ours.offset)
-            elif not self._is_compacted and (only := ours or theirs) is not None:
-                self._add(MISSING if theirs is None else EXTRA, only.offset)
-        if stretch.source.start < self._sides[0].start:
-            # The copy can still have keys that retention has deleted at the source.
-            for key in self._newest[1].keys() - self._newest[0].keys():
-                del self._newest[1][key]
+    def _pass(
+        self,
+        stretches: Sequence[Stretch],
+        newest: NewestValues,
+        compare: Callable[[Stretch, Record | None, Record | None], None],
+    ) -> list[range]:
+        """Read both sides once. Returns the hashes of the keys whose newest values were not compared."""
+        source = _Cursor(self._sides[0], stretches[0].source.start, stretches[-1].source.stop)
+        copy = _Cursor(self._sides[1], stretches[0].copy.start, stretches[-1].copy.stop)
+        for stretch in stretches:
+            pairs = self._paired(stretch, source.until(stretch.source.stop), copy.until(stretch.copy.stop))
+            for pair in filterfalse(self._is_late, pairs):
+                compare(stretch, *pair)
+                for number, record in enumerate(pair if self._is_compacted else ()):
+                    if record is not None:
+                        newest.note(number, record)
+            if stretch.source.start < self._sides[0].start:
+                newest.forget_those_of_the_copy()
+        self._add_other_values(newest.differing(), stretches[-1])
+        return newest.postponed
+
+    def _is_late(self, pair: _Pair) -> bool:
+        ours, theirs = pair
+        return theirs is None and ours is not None and ours.offset >= self._late_from
+
+    def _compare(self, stretch: Stretch, ours: Record | None, theirs: Record | None) -> None:
+        self.compared += ours is not None
+        if ours is not None and theirs is not None and self._match(ours, theirs):
+            return
+        self._are_all_equal = False
+        if ours is not None and theirs is not None:
+            if stretch.is_aligned or not self._is_compacted:
+                self._add(CHANGED, ours.offset)
+        elif (only := ours or theirs) and (not self._is_compacted or self._is_lost(stretch, ours, theirs)):
+            self._add(MISSING if theirs is None else EXTRA, only.offset)
+
+    def _is_lost(self, stretch: Stretch, ours: Record | None, theirs: Record | None) -> bool:
+        """Whether the copy lacks a record that is too young for compaction."""
+        if ours is None or theirs is not None or not stretch.is_aligned or not self._compaction_lag_ms:
+            return False
+        return ours.timestamp > time.time() * 1000 - self._compaction_lag_ms
 
     def _paired(self, stretch: Stretch, source: Iterator[Record], copy: Iterator[Record]) -> Iterator[_Pair]:
         """Without the records that the source has deleted, and those that the copy may have deleted."""
-        shift, deleted = stretch.copy.start - stretch.source.start, self._sides[1].start
+        shift, deleted = stretch.shift, self._sides[1].start
         if stretch.is_aligned:
             if stretch.copy.start < deleted:
                 source = (each for each in source if each.offset + shift >= deleted or not self._may_lack(each))
@@ -176,29 +219,17 @@ class Comparison:
         self.expired += (is_expired := self._is_expired(record))
         return is_expired
 
-    def _note_newest(self, *records: Record | None) -> None:
-        for newest, record in zip(self._newest, records, strict=True):
-            if record is not None and record.value is None:
-                newest.pop(record.key, None)
-            elif record is not None:
-                newest[record.key] = record.offset, hash(record.value)
-                if len(newest) > KEYS_MAX:
-                    raise ClientError(f"it has more than {KEYS_MAX} keys. Compare it with --sample")
-
-    def _compare_newest(self, last: Stretch) -> None:
-        ours, theirs = self._newest
-        absent = (-1, None)
-        keys = {key for key in ours.keys() | theirs.keys() if ours.get(key, absent)[1] != theirs.get(key, absent)[1]}
-        # A later record of the key can have replaced it on one side.
+    def _add_other_values(self, differing: dict[int, int], last: Stretch) -> None:
+        """A later record of a key can have replaced it on one side, also while the others were read."""
         for side, start in zip(self._sides, (min(last.source.stop, self._late_from), last.copy.stop), strict=True):
-            if keys:
-                keys.difference_update(record.key for record in _Cursor(side, start, side.end).until(side.end))
-        for offset in sorted((ours.get(key) or theirs[key])[0] for key in keys):
+            for record in side.log.records(max(start, side.start), side.log.end()) if differing else ():
+                differing.pop(hash(record.key), None)
+        for offset in differing.values():
             self._add(OTHER_VALUES, offset)
 
     def _add(self, sentence: str, offset: int) -> None:
         count, first = self._found.get(sentence, (0, offset))
-        self._found[sentence] = count + 1, first
+        self._found[sentence] = count + 1, min(first, offset)
 
     def _sentences(self) -> list[str]:
         return [sentence.format(count=count, offset=offset) for sentence, (count, offset) in self._found.items()]

@@ -71,6 +71,7 @@ def finish_jobs(bootstrap, group, topic, answers):
 
 def test_settings_of_brokers_are_copied_or_named(mirror, source, target):
     create_topic(source, mirror.name, configs={"cleanup.policy": "compact"})
+    alter(source, "client-metrics", "latencies", "interval.ms=60000")
     assert not run(["quotas", "set", "producer_byte_rate=1000000", "--client", "billing", "-b", source])
     mirror.begin()
 
@@ -82,6 +83,7 @@ def test_settings_of_brokers_are_copied_or_named(mirror, source, target):
         f"message.timestamp.type of {mirror.name}: it is LogAppendTime at the source, and CreateTime at the copy",
         "broker setting offsets.retention.minutes: it is 99999 at the source",
         "quota producer_byte_rate=1000000 of client-id billing",
+        "client metrics latencies: subscriptions are not copied",
     ):
         assert text in said
         mirror.wait_for_remark(text)
@@ -117,7 +119,10 @@ def test_finished_jobs_after_an_unfinished_one_are_named(mirror, source):
     answers = {b"0": AcknowledgeType.RELEASE, b"1": AcknowledgeType.ACCEPT, b"2": AcknowledgeType.ACCEPT}
     finish_jobs(source, name, name, answers)
     mirror.begin()
-    mirror.wait_for_remark(f"of {name} in {name}-0: the group has finished 2 records after offset 0")
+    remark = f"finished jobs of {name} in {name}-0: the group has finished 2 records after offset 0"
+    mirror.wait_for_remark(remark)
+    mirror.wait_until_synced()
+    assert f"Differs: {remark}" in mirror.run("verify")[1]
 
 
 def test_topic_that_exists_at_the_target_never_gets_a_shorter_retention(source, target, capfd):

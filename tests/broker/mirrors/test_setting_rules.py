@@ -12,7 +12,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GROUP_DEFINITIONS, describe_group
 from millstream.broker.config.topic_configs import TOPIC_DEFINITIONS
 from millstream.broker.mirrors.cluster_differences import name_broker_differences
-from millstream.broker.mirrors.group_settings import PREFIXES, settings_that_count
+from millstream.broker.mirrors.group_settings import PREFIXES, other_paces, settings_that_count
 from millstream.broker.mirrors.setting_rules import Difference, deletes_more, differences, plan
 from millstream.broker.mirrors.settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource
@@ -70,14 +70,16 @@ def test_each_setting_of_groups_belongs_to_a_protocol():
 
 
 @pytest.mark.parametrize("group_type", PREFIXES)
-def test_groups_with_the_defaults_of_kafka_and_of_this_broker_do_not_differ(group_type):
+def test_groups_with_the_defaults_of_kafka_and_of_this_broker_differ_only_in_their_pace(group_type):
     ours = described(
         {each.definition.name: each.value for each in describe_group(BrokerConfig.from_properties({}), {})}
     )
     theirs = described(
         {name: found[0] for name, found in KAFKA["plain group"].items() if found[1] == ConfigSource.DEFAULT}
     )
-    assert not {each.setting for each in differences(theirs, ours)} & {*settings_that_count(group_type, theirs, ours)}
+    found = [each for each in differences(theirs, ours) if each.setting.startswith(PREFIXES[group_type])]
+    assert not {each.setting for each in found} & {*settings_that_count(group_type, theirs, ours)}
+    assert other_paces(group_type, theirs, ours) == found
     chosen = f"{group_type}.heartbeat.interval.ms"
     assert chosen in settings_that_count(group_type, described({chosen: "7000"}, ConfigSource.STATIC_BROKER), ours)
 

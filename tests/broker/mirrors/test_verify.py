@@ -3,19 +3,23 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 from support.mirrors import connected, until
 from support.mirrors.commands import Commands, alter, values
 from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
-from support.processes.confluent import create_topic, deliver, producer
+from support.processes.confluent import consumer, create_topic, deliver, producer, take
 
 from millstream.broker.cli.app import run
-from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.offsets import LATEST, commit_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.mirrors.settings import parse_settings
 from millstream.broker.mirrors.verify import Verifier
+from millstream.broker.mirrors.verify_compacted import SEARCHED_OFFSETS_MAX
+from millstream.broker.mirrors.verify_records import Cleanup, Comparison, Side, Stretch
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
@@ -106,7 +110,9 @@ def test_copy_with_a_changed_and_a_missing_record(policy, mirror, other):
     assert code == DIFFERS
     assert "1 records differ, the first at offset 150" in said
     missing = (
-        "the copy lacks 1 records, the first at offset 160" if policy == "delete" else "One of them is at offset 160"
+        "the copy lacks 1 records, the first at offset 160"
+        if policy == "delete"
+        else "2 keys have another newest value"
     )
     assert missing in said
     assert mirror.run("verify", "--sample", "200")[0] == DIFFERS
@@ -262,7 +268,82 @@ def test_copy_with_fewer_replicas_is_named(mirror, other):
         assert (code, f"factor of {mirror.name}: it is 3 at the source, and 1 at the copy" in said) == (0, True)
 
 
-def test_promotion_is_refused_when_the_copy_lacks_its_first_records(mirror, other):
+@pytest.mark.parametrize("direction", ["--from", "--to"])
+def test_other_default_pace_of_a_group_is_named(direction, mirror, here, other):
+    def slower(_, ask):
+        response = ask()
+        for each in [each for result in response.results for each in result.configs]:
+            each.value = "7777" if each.name == "consumer.heartbeat.interval.ms" else each.value
+        return response
+
+    source = other.direct if direction == "--from" else here
+    deliver(producer(source), mirror.name, RECORDS[:1])
+    reader = consumer(source, group_id=mirror.name, group_protocol="consumer")
+    reader.subscribe([mirror.name])
+    take(reader, 1)
+    reader.close()
+    other.changes[ApiKey.DESCRIBE_CONFIGS] = slower
+    mirror.begin(direction, other.bootstrap)
+
+    remark = "default of groups consumer.heartbeat.interval.ms: it is"
+    assert remark in mirror.wait_until_synced()
+    code, said = mirror.run("verify")
+    assert (code, f"Differs on purpose: {remark}" in said, "7777" in said) == (0, True, True)
+
+
+def copy_without_fourth(records, mirror, other, **configs):
+    """A compacted topic. Its copy lacks the record at offset 3."""
+    create_topic(other.direct, mirror.name, configs={"cleanup.policy": "compact", **configs})
+    deliver(producer(other.direct, linger_ms=100), mirror.name, records)
+    other.changes[ApiKey.FETCH] = with_changed_records(lambda some: [each for each in some if each.offset != 3])
+    mirror.begin("--from", other.bootstrap)
+    until(lambda: [each.lag for topic in mirror.status().topics for each in topic.partitions] == [0])
+    other.changes.clear()
+
+
+def test_record_that_compaction_may_have_removed_is_not_missed(mirror, other):
+    copy_without_fourth([*RECORDS, RECORDS[3]], mirror, other)
+    assert mirror.run("sync") == (0, "Everything is copied.\n")
+    assert mirror.run("verify")[0] == mirror.run("verify", "--sample", "2")[0] == 0
+
+
+def test_record_that_is_too_young_for_compaction_is_missed(mirror, other):
+    copy_without_fourth([*RECORDS, RECORDS[3]], mirror, other, **{"min.compaction.lag.ms": "3600000"})
+    for command in ("sync", "verify"):
+        code, said = mirror.run(command)
+        assert (code, "the copy lacks 1 records, the first at offset 3" in said) == (DIFFERS, True)
+
+
+def test_sample_names_what_it_cannot_tell_from_compaction(mirror, other):
+    copy_without_fourth(RECORDS + RECORDS[-1:] * SEARCHED_OFFSETS_MAX, mirror, other)
+
+    code, said = mirror.run("sync")
+
+    assert (code, "only one side has 1 of the sample" in said, "is copied." in said) == (0, True, False)
+    assert mirror.run("verify", "--sample", "2")[0] == 1
+    assert mirror.run("verify")[0] == DIFFERS
+
+
+@pytest.mark.parametrize("keys_max", [20, 1000])
+def test_compacted_partition_with_more_keys_than_fit_in_memory(keys_max, here):
+    """The copy lacks the older value of each key, and five keys have another newest value or none."""
+    source, copy = (f"{side}-{keys_max}" for side in ("all-values", "newest-values"))
+    changed = [{**each, "value": None if number % 2 else b"other"} for number, each in enumerate(RECORDS[7::60])]
+    deliver(producer(here), source, [{**each, "value": b"older"} for each in RECORDS] + RECORDS)
+    deliver(producer(here), copy, RECORDS + changed)
+    with connected(here) as client:
+        sides = [Side(Log(client, (topic, 0)), 0, end, False) for topic, end in ((source, 600), (copy, 305))]
+        comparison = Comparison(*sides, Cleanup(is_compacted=True))
+
+        found = comparison.of_all([Stretch(range(600), range(305), is_aligned=False)], keys_max)
+
+    assert found == ["5 keys have another newest value, or none. One of them is at offset 307"]
+    assert comparison.compared == 600
+
+
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_promotion_is_refused_when_the_copy_lacks_its_first_records(policy, mirror, other):
+    create_topic(other.direct, mirror.name, configs={"cleanup.policy": policy})
     deliver(producer(other.direct, linger_ms=100), mirror.name, RECORDS)
     other.changes[ApiKey.FETCH] = with_changed_records(lambda records: [each for each in records if each.key != b"3"])
     mirror.begin("--from", other.bootstrap)
@@ -368,3 +449,49 @@ def test_promotion_changes_nothing_while_a_producer_runs(mirror, other):
 
     assert (code, f"{mirror.name}-0 still gets records at the source" in said) == (1, True)
     assert set(mirror.states().values()) == {"MIRRORING"}
+
+
+def write_in_the_past(bootstrap, topic, ages_s):
+    """Bursts, each in another partition."""
+    create_topic(bootstrap, topic, 3)
+    writer, now_s = producer(bootstrap), time.time()
+    for number, age_s in enumerate(ages_s):
+        record = {"value": b"x", "partition": number % 3, "timestamp": int((now_s - age_s) * 1000)}
+        deliver(writer, topic, [record] * 50)
+    return writer
+
+
+def test_promotion_waits_for_the_next_record_of_a_slow_producer(mirror, other):
+    """The record comes when `promote` has asked three times for the ends, which it does each second while it waits."""
+    writer = write_in_the_past(other.direct, mirror.name, [72, 54, 36, 18, 0])
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    asked = []
+
+    def write_late(request, ask):
+        timestamp = request.topics[0].partitions[0].timestamp
+        if timestamp > 0 or asked:
+            asked.append(timestamp)
+        if timestamp == LATEST and asked.count(LATEST) == 3:
+            deliver(writer, mirror.name, [{"value": b"slow", "partition": 0}])
+        return ask()
+
+    other.changes[ApiKey.LIST_OFFSETS] = write_late
+    code, said = mirror.run("promote", "--wait", "0")
+
+    assert (code, f"{mirror.name}-0 still gets records at the source" in said) == (1, True)
+    assert set(mirror.states().values()) == {"MIRRORING"}
+
+
+@pytest.mark.parametrize(
+    ("ages_s", "is_named"),
+    [([2500, 1900, 1300, 700, 100], True), ([7400, 6800, 6200, 5600, 5000], False), ([100], False)],
+    ids=["due", "overdue", "once"],
+)
+def test_promotion_names_a_producer_that_is_too_slow_to_wait_for(ages_s, is_named, mirror, other):
+    write_in_the_past(other.direct, mirror.name, ages_s)
+    mirror.begin("--from", other.bootstrap)
+
+    code, said = mirror.run("promote")
+
+    assert (code, "got records about every" in said, "every 600 s" in said) == (0, is_named, is_named)

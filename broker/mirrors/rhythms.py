@@ -1,0 +1,84 @@
+"""Tells from the timestamps of the last records whether a slow producer may still write to a topic.
+
+No API lists the producers that are connected. But if a topic got a record every five seconds, three quiet seconds prove
+nothing. ListOffsets finds the first record after each of several times, so no record is read, and a burst counts once.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Iterator
+from itertools import pairwise
+from statistics import median_low
+from typing import NamedTuple
+
+from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.offsets import list_offsets
+
+# The times that are asked for: a second apart at first, and then by a quarter of their age.
+STEP_S = 1.0
+STEP_SHARE = 0.25
+AGE_S_MAX = 24 * 3600.0
+ASKING_S_MAX = 5.0
+# So many pauses between records make a rhythm.
+PAUSES_MAX = 4
+# A producer is taken to have stopped after this multiple of its usual pause.
+QUIET_PAUSES = 2
+# Each pause that was seen is a reason to wait for a rhythm that is slower by so much.
+PATIENCE_S = 5.0
+
+
+class Rhythm(NamedTuple):
+    """The usual time between the last records of a topic, how many pauses show it, and the age of the last record."""
+
+    pause_s: float
+    pauses: int
+    age_s: float
+
+    @property
+    def undecided_s(self) -> float:
+        """For how much longer silence does not mean that the producers have stopped."""
+        return max(0.0, QUIET_PAUSES * self.pause_s - self.age_s)
+
+    @property
+    def is_worth_waiting(self) -> bool:
+        """The other clients are stopped meanwhile."""
+        return self.pause_s <= PATIENCE_S * self.pauses
+
+
+def read_rhythms(client: Client, partitions: Collection[TopicPartition]) -> dict[str, Rhythm]:
+    """Of the topics whose next record would not be overdue. Raises ClientError or KafkaError."""
+    now_s, until_s = time.time(), time.monotonic() + ASKING_S_MAX
+
+    def first_times(wanted: Collection[TopicPartition], age_s: float) -> dict[TopicPartition, float]:
+        found = list_offsets(client, wanted, round((now_s - age_s) * 1000)).items()
+        return {one: each.timestamp / 1000 for one, each in found if each.offset >= 0}
+
+    oldest = first_times(partitions, AGE_S_MAX)
+    times: dict[str, set[float]] = {topic: set() for topic, _ in oldest}
+    for age_s in _ages():
+        if not oldest or time.monotonic() > until_s:
+            break
+        found, firsts = first_times(oldest, age_s), dict[str, float]()
+        for (topic, _), time_s in found.items():
+            firsts[topic] = min(time_s, firsts.get(topic, time_s))
+        for topic, time_s in firsts.items():
+            times[topic].add(time_s)
+        has_older = [one for one, time_s in oldest.items() if found.get(one) != time_s]
+        oldest = {one: oldest[one] for one in has_older if len(times[one[0]]) <= PAUSES_MAX}
+    rhythms = {topic: _rhythm(sorted(seen), now_s) for topic, seen in times.items() if len(seen) > 1}
+    return {topic: rhythm for topic, rhythm in rhythms.items() if rhythm.undecided_s}
+
+
+def _ages() -> Iterator[float]:
+    age_s = STEP_S
+    while age_s < AGE_S_MAX:
+        yield age_s
+        age_s += max(STEP_S, STEP_SHARE * age_s)
+    yield AGE_S_MAX
+
+
+def _rhythm(times: list[float], now_s: float) -> Rhythm:
+    """The clock of a producer can be ahead."""
+    pauses = [later - earlier for earlier, later in pairwise(times)]
+    return Rhythm(median_low(pauses), len(pauses), max(0.0, now_s - times[-1]))
