@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import struct
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any
 
@@ -16,6 +16,7 @@ from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages import REQUESTS, RESPONSES
 
 PROBE_S = 0.3
+PACKET_BYTES = 1500
 SIZE = struct.Struct(">i")
 # API key, version, correlation id.
 HEAD = struct.Struct(">hhi")
@@ -39,8 +40,41 @@ class Disturbance:
 Disturb = Callable[[int, int, frozenset[object]], Disturbance | None]
 
 
+class SlowLine:
+    """All connections of one client id share its bandwidth, in each direction."""
+
+    def __init__(self, client_id: str, bytes_per_s: int) -> None:
+        self.client_id = client_id
+        self._bytes_per_s = bytes_per_s
+        self._directions = {"requests": asyncio.Lock(), "responses": asyncio.Lock()}
+
+    async def write(self, direction: str, data: bytes, writer: asyncio.StreamWriter) -> None:
+        for start in range(0, len(data), PACKET_BYTES):
+            packet = data[start : start + PACKET_BYTES]
+            async with self._directions[direction]:
+                await asyncio.sleep(len(packet) / self._bytes_per_s)
+            writer.write(packet)
+            await writer.drain()
+
+
+@dataclass
+class _Route:
+    """Of one connection. `replaced` has responses by their correlation id."""
+
+    replaced: dict[bytes, bytes] = field(default_factory=dict)
+    line: SlowLine | None = None
+
+    async def write(self, direction: str, frame: bytes, writer: asyncio.StreamWriter) -> None:
+        if self.line is not None:
+            await self.line.write(direction, SIZE.pack(len(frame)) + frame, writer)
+        else:
+            writer.write(SIZE.pack(len(frame)) + frame)
+            await writer.drain()
+
+
 class Proxy:
     def __init__(self) -> None:
+        self.line: SlowLine | None = None
         self.disturb: Disturb | None = None
         self.delayed_requests = 0
         self._tasks: set[asyncio.Task[None]] = set()
@@ -74,24 +108,26 @@ class Proxy:
                     await refused.wait()
 
     async def _serve(self, target_port: int, refused: asyncio.Event, requests, client) -> None:
-        replaced: dict[bytes, bytes] = {}
+        route = _Route()
         with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
             try:
                 responses, broker = await asyncio.open_connection("127.0.0.1", target_port)
             except OSError:
                 refused.set()
                 raise
-            responding = asyncio.create_task(_pass_responses(responses, client, replaced))
+            responding = asyncio.create_task(_pass_responses(responses, client, route))
             try:
-                await self._pass_requests(requests, client, broker, replaced)
+                await self._pass_requests(requests, client, broker, route)
             finally:
                 responding.cancel()
                 broker.close()
 
-    async def _pass_requests(self, requests, client, broker, replaced: dict[bytes, bytes]) -> None:
+    async def _pass_requests(self, requests, client, broker, route: _Route) -> None:
         while True:
             frame = await _read_frame(requests)
             key, version, correlation_id = HEAD.unpack_from(frame)
+            if self.line and decode_request_header(memoryview(frame))[0].client_id == self.line.client_id:
+                route.line = self.line
             first_batches = _first_batches_in(frame) if self.disturb and key == ApiKey.PRODUCE else frozenset()
             disturbance = self.disturb and self.disturb(key, version, first_batches)
             if disturbance:
@@ -101,21 +137,18 @@ class Proxy:
                 await asyncio.sleep(disturbance.delay_s)
                 self.delayed_requests -= 1
                 if disturbance.error is not None:
-                    replaced[SIZE.pack(correlation_id)] = _refusal(frame, disturbance.error)
+                    route.replaced[SIZE.pack(correlation_id)] = _refusal(frame, disturbance.error)
                 if not disturbance.reaches_broker:
                     # A harmless request takes its place, so that the responses stay in order.
                     frame = HEAD.pack(ApiKey.API_VERSIONS, 0, correlation_id) + b"\0\0"
-            broker.write(SIZE.pack(len(frame)) + frame)
-            await broker.drain()
+            await route.write("requests", frame, broker)
 
 
-async def _pass_responses(responses, client: asyncio.StreamWriter, replaced: dict[bytes, bytes]) -> None:
+async def _pass_responses(responses, client: asyncio.StreamWriter, route: _Route) -> None:
     with contextlib.closing(client), contextlib.suppress(OSError, EOFError):
         while not client.is_closing():
             frame = await _read_frame(responses)
-            frame = replaced.pop(frame[: SIZE.size], frame)
-            client.write(SIZE.pack(len(frame)) + frame)
-            await client.drain()
+            await route.write("responses", route.replaced.pop(frame[: SIZE.size], frame), client)
 
 
 async def _read_frame(reader: asyncio.StreamReader) -> bytes:

@@ -16,12 +16,15 @@ from histories.groups import Group
 from histories.history import Anomaly, FinalLog
 from histories.log_model import LogModel
 from histories.plan import Feature
-from histories.proxy import Disturbance
+from histories.proxy import Disturbance, SlowLine
 from histories.run import Run
 
 KAFKA = Broker(kafka_version="4.4.0")
 KAFKA_SETTINGS = {"message.max.bytes": "40000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000"}
-QUOTAS = ("producer_byte_rate=30000", "consumer_byte_rate=30000")
+CLIENT_ID = "millstream-mirror"
+# The clients write about 10 KB/s, so records queue up behind both limits.
+QUOTAS = ("producer_byte_rate=5000", "consumer_byte_rate=5000")
+LINE_BYTES_PER_S = (8_000, 16_000, 32_000)
 DELAY_S_MAX = 0.05
 LOG, TABLE = "moved", "moved-table"
 QUEUE = "share-movers"
@@ -50,8 +53,9 @@ class Migration(Feature):
         await self._succeed(old, "configs", "alter", "topic", TABLE, "--set=delete.retention.ms=60000")
         queue = ("--set=share.auto.offset.reset=earliest", "--set=share.isolation.level=read_committed")
         await self._succeed(old, "configs", "alter", "group", QUEUE, *queue)
-        await self._succeed(old, "quotas", "set", *QUOTAS, "--client", "millstream-mirror")
+        await self._succeed(old, "quotas", "set", *QUOTAS, "--client", CLIENT_ID)
         kafka.proxy.disturb = lambda *_: Disturbance(random.uniform(0, DELAY_S_MAX))
+        kafka.proxy.line = SlowLine(CLIENT_ID, random.choice(LINE_BYTES_PER_S))
         self._groups = [
             Group.chosen(old, random, "movers", LOG),
             Group(old, QUEUE, LOG, [client for client in run.clients if client.name != "librdkafka"], ["share"]),
