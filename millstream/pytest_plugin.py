@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from millstream.broker.testing import Cluster, ClusterClient
 
 BOOTSTRAP_VARIABLE = "MILLSTREAM_BOOTSTRAP"
+# `millstream cluster run` sets both.
+REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
 # Part of the test's name in the names of topics and groups, which have at most 249 characters.
 TEST_NAME_LENGTH_MAX = 100
 
@@ -43,12 +45,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         default=os.environ.get(BOOTSTRAP_VARIABLE),
         help=f"Use a running Kafka cluster instead of starting a node (also: {BOOTSTRAP_VARIABLE}).",
     )
+    about = "Set-up file with the topics, groups and more that the tests begin with."
+    parser.getgroup("millstream").addoption("--millstream-setup", metavar="FILE", help=about)
+    parser.addini("millstream_setup", about)
 
 
 def pytest_configure(config: pytest.Config) -> None:
     for marker in (
         "kafka_topic(partitions=1, replication_factor=-1, configs={}): the topic of the fixture kafka_topic",
-        "millstream_cluster(nodes=3, settings={}, restore=None): the cluster of the fixture millstream_cluster",
+        "millstream_cluster(nodes=3, settings={}, restore=None, setup=None): the cluster of that fixture",
     ):
         config.addinivalue_line("markers", marker)
 
@@ -81,23 +86,41 @@ def millstream_backup() -> str | os.PathLike[str] | None:
 
 
 @pytest.fixture(scope="session")
+def millstream_setup(pytestconfig: pytest.Config) -> str | os.PathLike[str] | None:
+    """The set-up file of all clusters: from --millstream-setup, or from millstream_setup in pytest's settings."""
+    if option := pytestconfig.getoption("--millstream-setup"):
+        return pytestconfig.invocation_params.dir / str(option)
+    if setting := pytestconfig.getini("millstream_setup"):
+        return (pytestconfig.inipath.parent if pytestconfig.inipath else pytestconfig.rootpath) / str(setting)
+    return None
+
+
+@pytest.fixture(scope="session")
 def millstream(
     request: pytest.FixtureRequest,
     tmp_path_factory: pytest.TempPathFactory,
     millstream_settings: Mapping[str, object],
     millstream_backup: str | os.PathLike[str] | None,
+    millstream_setup: str | os.PathLike[str] | None,
 ) -> Iterator[ClusterClient]:
     """One node that all tests share, or the running cluster that --millstream-bootstrap names."""
     from millstream.broker.testing import Cluster, ClusterClient
 
     bootstrap = request.config.getoption("--millstream-bootstrap")
     if bootstrap:
+        if millstream_setup is not None:
+            from millstream.broker.testing.running_setup import apply_to_running
+
+            apply_to_running(millstream_setup, bootstrap, os.environ.get(REGISTRY_VARIABLE, ""))
         client = ClusterClient(bootstrap)
         yield client
         client.close()
         return
     directory = tmp_path_factory.mktemp("millstream")
-    with Cluster(settings=millstream_settings, directory=directory, restore=millstream_backup) as cluster:
+    cluster = Cluster(
+        settings=millstream_settings, directory=directory, restore=millstream_backup, setup=millstream_setup
+    )
+    with cluster:
         yield cluster
     if not request.session.testsfailed:
         shutil.rmtree(directory, ignore_errors=True)
@@ -143,13 +166,18 @@ def kafka_prefix(request: pytest.FixtureRequest, _kafka: ClusterClient) -> Itera
 
 
 @pytest.fixture
-def millstream_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+def millstream_cluster(
+    request: pytest.FixtureRequest,
+    tmp_path_factory: pytest.TempPathFactory,
+    millstream_setup: str | os.PathLike[str] | None,
+) -> Iterator[Cluster]:
     """Three nodes for one test, which may end them."""
     from millstream.broker.testing import Cluster
 
     marker = request.node.get_closest_marker("millstream_cluster")
     directory = tmp_path_factory.mktemp("millstream")
-    with Cluster(**{"nodes": 3, **(marker.kwargs if marker else {})}, directory=directory) as cluster:
+    options = {"nodes": 3, "setup": millstream_setup, **(marker.kwargs if marker else {})}
+    with Cluster(**options, directory=directory) as cluster:
         yield cluster
     if not request.node.stash.get(_failed, False):
         shutil.rmtree(directory, ignore_errors=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from pathlib import Path
 from typing import Annotated
@@ -33,6 +34,14 @@ Directory = Annotated[
     ),
 ]
 DEFAULT_DIRECTORY = Path("cluster-data")
+SetupFile = Annotated[
+    str | None,
+    typer.Option(
+        "--setup",
+        metavar="FILE",
+        help="Set-up file that is applied before the cluster is ready. Default: KAFKA_SETUP_FILE.",
+    ),
+]
 
 
 @app.command("describe")
@@ -157,6 +166,7 @@ def start(
         list[str] | None,
         typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
     ] = None,
+    setup: SetupFile = None,
     secure: Annotated[
         bool, typer.Option("--secure", help="Use TLS and logins, with new certificates and a new user.")
     ] = False,
@@ -175,13 +185,14 @@ def start(
       millstream cluster start
       millstream cluster start --nodes 5 --data /var/tmp/five --set num.partitions=6
       millstream cluster start --secure
+      millstream cluster start --setup millstream.yaml
     """
     # Imported before the nodes are forked, so that it is loaded once for all of them.
     import millstream.broker.node.node  # noqa: F401
     from millstream.broker.cli.cluster_console import HELP, Console, wake_on_signals
     from millstream.broker.cli.local_cluster import LocalCluster
 
-    wanted = parse_settings(settings or [], option="--set")
+    wanted = _node_settings(settings, setup)
     wake = wake_on_signals()
     cluster = LocalCluster(
         data,
@@ -234,6 +245,7 @@ def run(
         list[str] | None,
         typer.Option("--set", "-s", metavar="KEY=VALUE", help="A setting for every node. Can be repeated."),
     ] = None,
+    setup: SetupFile = None,
 ) -> None:
     """Run a command with a cluster of its own, for example the tests of a program.
 
@@ -242,14 +254,23 @@ def run(
 
     \b
     Examples:
-      millstream cluster run -- npm test
+      millstream cluster run --setup millstream.yaml -- npm test
       millstream cluster run --nodes 3 -- mvn -q test
     """
     # Imported before the nodes are forked, so that it is loaded once for all of them.
     import millstream.broker.node.node  # noqa: F401
     from millstream.broker.cli.cluster_console import run_with_cluster
 
-    raise typer.Exit(run_with_cluster(command, nodes=nodes, settings=parse_settings(settings or [], option="--set")))
+    raise typer.Exit(run_with_cluster(command, nodes=nodes, settings=_node_settings(settings, setup)))
+
+
+def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, str]:
+    """Of the environment, only the set-up counts: other variables would describe a single node."""
+    from millstream.broker.config.node_settings import SETUP_FILE, SETUP_KEYS
+    from millstream.broker.config.sources import variable_of_key
+
+    found = {key: value for key in SETUP_KEYS if (value := os.environ.get(variable_of_key(key)))}
+    return found | parse_settings(settings or [], option="--set") | ({} if setup is None else {SETUP_FILE: setup})
 
 
 def _command(name: str, help: str) -> None:

@@ -194,6 +194,8 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
     finally:
         if status == 0:
             shutil.rmtree(directory, ignore_errors=True)
+        elif not any(directory.iterdir()):  # the settings were refused
+            directory.rmdir()
         else:
             say(f"The logs and data of the nodes are kept in {directory}")
     return status

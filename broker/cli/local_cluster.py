@@ -33,6 +33,7 @@ from millstream.broker.cli.node_log import log_to_stderr
 from millstream.broker.cli.output import counted, os_error_text
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config.node_settings import SETUP_FILE
 from millstream.broker.config.properties import escape_value, read_properties_file
 from millstream.broker.platform.data_directory import write_private
 from millstream.wal import StorageError
@@ -92,6 +93,9 @@ class LocalCluster:
         self.directory = directory
         self._interrupts = [] if interrupt is None else [interrupt]
         self._settings = dict(settings)
+        if settings.get(SETUP_FILE):
+            # So that node.properties works in any directory.
+            self._settings[SETUP_FILE] = os.path.abspath(settings[SETUP_FILE])
         self._running: dict[int, _Process] = {}
         self._paused: set[int] = set()
         self._reserved = ReservedPorts()
@@ -99,6 +103,12 @@ class LocalCluster:
             self.plan = _plan(directory, node_count, first_port, self._reserved)
             self.security = self._security(is_secure=is_secure)
             config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+            if config.setup_file or config.create_topics:
+                from millstream.broker.metadata import EMPTY_IMAGE
+                from millstream.broker.node.setup_checks import checked_setup
+
+                metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
+                checked_setup(config, metadata=metadata, brokers_max=node_count)
             self._http_ports = HttpPorts(
                 config,
                 self._reserved,

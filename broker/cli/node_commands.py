@@ -11,6 +11,7 @@ import typer
 
 from millstream.broker.cli.health import address_in_environment, check, tls_in_environment
 from millstream.broker.cli.serve import LogLevel, ServeOptions, run_broker
+from millstream.broker.config.node_settings import SETUP_FILE
 
 
 def serve(
@@ -40,6 +41,12 @@ def serve(
             help="How many processes share the work. auto: one for each core. Clients see a broker for each.",
         ),
     ] = None,
+    setup: Annotated[
+        str | None,
+        typer.Option(
+            "--setup", metavar="FILE", help="Set-up file that is applied before the broker is ready (setup.file)."
+        ),
+    ] = None,
     log_level: Annotated[LogLevel, typer.Option("--log-level", help="Level of the log on stderr.")] = LogLevel.INFO,
     as_json: Annotated[
         bool, typer.Option("--json", help="Print one line of JSON when the broker is ready, instead of text.")
@@ -56,13 +63,14 @@ def serve(
     Examples:
       millstream serve
       millstream serve --port 9093
+      millstream serve --setup millstream.yaml
       millstream serve --data /var/lib/millstream --set num.partitions=6
       millstream serve --processes 4
       millstream serve --set listeners=PLAINTEXT://0.0.0.0:9092 \\
           --set advertised.listeners=PLAINTEXT://kafka.example.org:9092
       KAFKA_AUTO_CREATE_TOPICS_ENABLE=false millstream serve --config server.properties
     """
-    chosen = [] if processes is None else [f"processes={processes}"]
+    chosen = [f"{key}={value}" for key, value in (("processes", processes), (SETUP_FILE, setup)) if value is not None]
     run_broker(ServeOptions(config, [*(settings or []), *chosen], data, port, log_level, as_json))
 
 

@@ -19,10 +19,10 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
 from millstream.broker.cli.node_log import log_to_stderr
-from millstream.broker.cli.output import say
+from millstream.broker.cli.output import say, show
 from millstream.broker.client.errors import ClientError
 from millstream.broker.config import BrokerConfig, host_and_port, is_loopback, load_config
-from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY
+from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_DIRECTORY, SETUP_FILE
 from millstream.broker.processes import Started
 from millstream.protocol import IS_COMPILED, describe_parsers
 
@@ -84,6 +84,8 @@ def parse_simple_arguments(arguments: Sequence[str]) -> ServeOptions | None:
                 options.port = int(value)
             case "--processes":
                 options.settings.append(f"processes={value}")
+            case "--setup":
+                options.settings.append(f"{SETUP_FILE}={value}")
             case "--log-level" if value in list(LogLevel):
                 options.log_level = LogLevel(value)
             case _:
@@ -175,6 +177,9 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
     print(f"  console     {console_text(config, started.console, in_container=in_container)}")
     if started.schema_registry:
         print(f"  schemas     {registry_text(config, started.schema_registry, in_container=in_container)}")
+    if config.is_broker and (config.setup_file or config.create_topics):
+        applied = [config.setup_file, config.create_topics and "KAFKA_CREATE_TOPICS"]
+        show(f"  applied     {', '.join(filter(None, applied))}")
     sys.stdout.flush()
     # The Docker image sets it to the words that tools for Kafka wait for.
     message = os.environ.get("MILLSTREAM_READY_MESSAGE")

@@ -283,15 +283,17 @@ class Client:
     def _connect(self, address: Address) -> Connection:
         connection = self._connections.get(address)
         if connection is None:
-            connection = Connection(
-                *address,
-                timeout_s=self._bootstrap.timeout_s,
-                security=self._bootstrap.security,
-                client_id=self._bootstrap.client_id,
-            )
-            self._connections[address] = connection
+            connection = self._connections[address] = self._new_connection(address)
             self._has_connected = True
         return connection
+
+    def _new_connection(self, address: Address) -> Connection:
+        return Connection(
+            *address,
+            timeout_s=self._bootstrap.timeout_s,
+            security=self._bootstrap.security,
+            client_id=self._bootstrap.client_id,
+        )
 
 
 def _range_text(partitions: Sequence[int]) -> str:

@@ -51,15 +51,19 @@ class Connection:
         timeout_s: float,
         security: ClientSecurity | None = None,
         client_id: str = CLIENT_ID,
+        connected: socket.socket | None = None,
     ) -> None:
-        """Connect, log in, and request the broker's API versions. `timeout_s` applies to each response."""
+        """Connect, log in, and request the broker's API versions. `timeout_s` applies to each response.
+
+        `connected` is a socket that needs no login, and is used instead of a new one."""
         self.address = f"{host}:{port}"
         self._client_id = client_id
         self._correlation_id = 0
         self._timeout_s = timeout_s
         # KIP-219: after a response with a throttle time, the broker reads no request until then.
         self._muted_until_s = 0.0
-        self._socket = open_socket((host, port), timeout_s, security, client_id=client_id)
+        self._socket = connected or open_socket((host, port), timeout_s, security, client_id=client_id)
+        self._socket.settimeout(timeout_s)
         # Minimum and maximum supported version, by API key.
         self.api_versions = _api_versions(self._exchange, self.address)
 

@@ -29,6 +29,9 @@ NODE_ID_STEP = 1000
 PROCESSES_DIRECTORY = "processes"
 # The listener between the processes of a single machine. Clients do not use it.
 BETWEEN_PROCESSES = "PROCESSES"
+# What a broker sets up at its start.
+SETUP_FILE, CREATE_TOPICS = "setup.file", "create.topics"
+SETUP_KEYS = (SETUP_FILE, CREATE_TOPICS)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -168,6 +171,16 @@ class NodeSettings:
     )
     auto_create_topics_enable: bool = boolean(
         True, "Whether a missing topic is created when a client requests its metadata or writes to it."
+    )
+    setup_file: str = string(
+        "",
+        "A set-up file with topics, groups, users and more. The broker applies it at every start, and is not ready "
+        "before. Kafka does not have this setting.",
+    )
+    create_topics: str = string(
+        "",
+        "Topics that the broker creates at its start if they are missing, as NAME:PARTITIONS:REPLICAS or "
+        "NAME:PARTITIONS:REPLICAS:POLICY, separated by commas. Kafka does not have this setting.",
     )
     delete_topic_enable: bool = boolean(
         True, "Whether topics can be deleted. If false, DeleteTopics returns TOPIC_DELETION_DISABLED."

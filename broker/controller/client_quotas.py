@@ -58,7 +58,7 @@ def _decide(image: MetadataImage, change: QuotaChange) -> list[ClientQuotaRecord
     if len(dict(change.values)) < len(change.values):
         raise _invalid("the request names a quota twice for the same entity")
     for key, value in change.values:
-        _check_quota(entity, key, value)
+        check_quota(entity, key, value)
     current = image.client_quotas.get(entity, {})
     return [ClientQuotaRecord(entity, key, value) for key, value in change.values if current.get(key) != value]
 
@@ -92,7 +92,7 @@ def _read_ip(text: str) -> str:
     return canonical_host(text)
 
 
-def _check_quota(entity: QuotaEntity, key: str, value: float | None) -> None:
+def check_quota(entity: QuotaEntity, key: str, value: float | None) -> None:
     keys = CLIENT_KEYS if entity.ip is None else IP_KEYS
     if key not in keys:
         raise _invalid(f"'{key}' is not a quota of this type of entity: use {', '.join(sorted(keys))}")

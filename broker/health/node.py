@@ -31,6 +31,8 @@ class NodeState:
     # This broker has not registered with a controller yet.
     waits_for_controller: bool = False
     serves_clients: bool = False
+    # Why the set-up of the start is not applied yet.
+    waits_for_setup: str = ""
     # A broker had no contact with a controller for a whole session timeout. Others may lead its partitions.
     is_isolated: bool = False
     # Why only a restart can make writes possible again.
@@ -40,6 +42,8 @@ class NodeState:
         """Why this node does not answer clients. Empty if it does."""
         if self.waits_for_controller:
             return "the node is starting, or waits for a controller"
+        if self.waits_for_setup:
+            return self.waits_for_setup
         if not self.serves_clients:
             return "the node is starting or stopping"
         return "the node cannot reach a controller" if self.is_isolated else ""

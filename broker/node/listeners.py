@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from millstream.broker.config import BrokerConfig, ListenerSecurity
 from millstream.broker.config import Listener as ListenerSetting
@@ -25,6 +25,7 @@ class NodeListeners:
         self._open_connections = OpenConnections()
         self.for_clients: list[Listener] = []
         self.for_metadata: list[Listener] = []
+        self._started: set[Listener] = set()
 
     async def bind(
         self, dispatcher: Dispatcher, metadata_settings: Iterable[ListenerSetting], metadata_dispatcher: Dispatcher
@@ -36,6 +37,13 @@ class NodeListeners:
         for setting in metadata_settings:
             security_of_controllers = self._config.security_of_controllers()
             self.for_metadata.append(await self._bind(setting, metadata_dispatcher, security_of_controllers))
+
+    async def start(self, names: Collection[str | None]) -> None:
+        """Accept connections on these listeners for clients, unless they already do."""
+        for listener in self.for_clients:
+            if listener.name in names and listener not in self._started:
+                self._started.add(listener)
+                await listener.start()
 
     async def check_addresses(self, metadata_settings: Iterable[ListenerSetting]) -> None:
         """Raises OSError if a port is in use, or an address cannot be used."""

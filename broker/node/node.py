@@ -6,7 +6,7 @@ Start:
 3. Bind the listeners and join the metadata quorum.
 4. Register as a broker. When the metadata image contains the registration, open the partitions, start leading or
    following them, and load group coordinators.
-5. Accept clients. The processes of one service wait for each other first.
+5. Accept clients. The processes of one service wait for each other first, and a set-up file is applied (setup.py).
 
 Stop:
 1. Move leadership to other brokers.
@@ -82,7 +82,7 @@ COMMIT_GRACE_S = 0.3
 
 
 class Node:
-    """One node of a cluster. Call `start`, and then `stop` once. Clients reach it at `endpoints`.
+    """One node of a cluster. Call `start` and `set_up`, and then `stop` once. Clients reach it at `endpoints`.
 
     `other_processes`: the other nodes of `serve --processes`, whose health and metrics this one includes. The key is
     the number of a process, and the value its admin port on 127.0.0.1, or -1 while it does not run.
@@ -119,7 +119,7 @@ class Node:
     async def start(self, before_clients: Callable[[], Awaitable[None]] | None = None) -> None:
         """`before_clients` runs when the node has joined its cluster, before it accepts connections of clients.
 
-        Raises DirectoryInUse, WrongDirectory, StorageError or OSError. Their messages say what to do."""
+        Raises DirectoryInUse, WrongDirectory, StorageError, ConfigError or OSError. Their messages say what to do."""
         config = self._dynamic_config.static
         if config.processes not in ("1", "auto"):
             logger.warning("processes=%s has no effect here: only `millstream serve` starts several", config.processes)
@@ -175,8 +175,33 @@ class Node:
             self._mirroring = Mirroring(self._services, self._metadata_services)
         if before_clients is not None:
             await before_clients()
-        for listener in self._listeners.for_clients:
-            await listener.start()
+        if self._found.setup is None:
+            await self._serve_clients()
+
+    async def set_up(self) -> None:
+        """Apply the set-up, if there is one. Returns earlier if a stop is requested.
+
+        Raises ConfigError if the cluster refuses it. The node still runs then."""
+        if self._found.setup is None:
+            return
+        from millstream.broker.node.setup import NodeSetup
+
+        await NodeSetup(
+            self._found.setup,
+            self._services,
+            self._dispatcher,
+            self._coordinators.schema_registry,
+            endpoints=self.endpoints,
+            former=self._found.metadata,
+        ).run(
+            serve_brokers=partial(self._listeners.start, [self._services.config.inter_broker_listener_name]),
+            serve_clients=self._serve_clients,
+            stop_requested=self.stop_requested,
+        )
+
+    async def _serve_clients(self) -> None:
+        config = self._dynamic_config.static
+        await self._listeners.start([listener.name for listener in config.listeners])
         self._state.serves_clients = True
         if self._registry_port is not None:
             tls = http_tls(self._listeners.for_clients, is_enabled=config.schema_registry_ssl_enable)

@@ -17,7 +17,7 @@ from functools import partial
 from types import FrameType
 from typing import Any, NoReturn
 
-from millstream.broker.config import BrokerConfig
+from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.metadata import UnknownMetadata
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.broker.node.node import Node
@@ -65,7 +65,7 @@ def run_node(
     `reports` gets the state of the node. The default is the service manager that started this process.
     `other_processes` and `on_checked`: see `Node`. `on_joined`: see `OnJoined`.
 
-    Raises the exceptions of `Node.start`.
+    Raises the exceptions of `Node.start` and `Node.set_up`.
     """
     _keep_freed_memory()
     _tune_garbage_collector()
@@ -122,11 +122,17 @@ async def _serve(
         _stop_on_signals(node, loop, on_stopping)
     else:
         await node.start(partial(_wait_for_others, node, on_joined, on_stopping, reports))
+    try:
+        await node.set_up()
+    except ConfigError:
+        await node.stop()
+        raise
     warn_of_interpreter_lock()
     loop.set_exception_handler(ignore_failed_accepts)
     gc.freeze()  # exclude the loaded state from garbage collection
-    on_ready(node)
-    reports.notify(READY, status="serving clients")
+    if not node.stop_requested.is_set():
+        on_ready(node)
+        reports.notify(READY, status="serving clients")
     reports.feed_watchdog(loop)
     await node.stop_requested.wait()
     reports.notify(STOPPING, status=node.failure or "moving leadership to other nodes, and closing the logs")

@@ -20,7 +20,8 @@ import asyncio
 import os
 import shlex
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
 
 from millstream.broker.cluster import find_cluster, member_addresses, stands_alone
 from millstream.broker.config import BrokerConfig
@@ -46,6 +47,9 @@ from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
 
+if TYPE_CHECKING:
+    from millstream.broker.node.setup_checks import StartSetup
+
 METADATA, JOURNAL = "metadata", "journal"
 # A start writes a few small files, and the first entries of the metadata log.
 FREE_BYTES_MIN = 256 * 1024
@@ -55,12 +59,15 @@ KAFKAS_NAMES = frozenset({"__cluster_metadata-0", "bootstrap.checkpoint"})
 
 @dataclass(frozen=True, slots=True)
 class DataDirectory:
-    """What a node found in its data directory. `metadata` is empty without a metadata log."""
+    """What a node found in its data directory. `metadata` is empty without a metadata log.
+
+    `setup` is what the node has to apply, or None."""
 
     path: str
     properties: MetaProperties | None = None
     metadata: MetadataImage = EMPTY_IMAGE
     partitions: Sequence[str] = ()
+    setup: StartSetup | None = None
 
     @property
     def cluster_id(self) -> str:
@@ -89,6 +96,8 @@ async def check_start(
 
     Raises WrongDirectory, UnknownMetadata, StorageError, ConfigError, and OSError if a port is in use."""
     found = check_data_directory(config, platform.filesystem)
+    if config.is_broker and (config.setup_file or config.create_topics):
+        found = replace(found, setup=_checked_setup(config, found))
     on_checked()
     security.load()
     await listeners.check_addresses(metadata_listeners(config))
@@ -97,6 +106,16 @@ async def check_start(
     if found.must_find_cluster:
         await _find_cluster(found, config, platform, security)
     return found
+
+
+def _checked_setup(config: BrokerConfig, found: DataDirectory) -> StartSetup:
+    from millstream.broker.node.setup_checks import checked_setup
+
+    return checked_setup(
+        config,
+        metadata=found.metadata if stands_alone(config) else None,
+        brokers_max=1 if config.is_controller and not config.controller_listeners else None,
+    )
 
 
 def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:

@@ -21,7 +21,13 @@ from dataclasses import dataclass, field
 
 from millstream.broker.config import BROKER_DEFINITIONS, BrokerConfig, ConfigError, clients_need_login
 from millstream.broker.config.listeners import Listener, first_of_each_name, name_of
-from millstream.broker.config.node_settings import BETWEEN_PROCESSES, NODE_ID_STEP, PROCESSES_DIRECTORY, PROCESSES_MAX
+from millstream.broker.config.node_settings import (
+    BETWEEN_PROCESSES,
+    NODE_ID_STEP,
+    PROCESSES_DIRECTORY,
+    PROCESSES_MAX,
+    SETUP_KEYS,
+)
 from millstream.broker.platform.cores import usable_cores
 from millstream.protocol.config_numbers import ConfigSource
 
@@ -102,6 +108,7 @@ def plan_processes(
             directory = os.path.join(directory, PROCESSES_DIRECTORY, str(index))
             settings |= addresses.of_process(index, is_leaving=index >= count)
             settings |= {"process.roles": "broker", **controllers, **_http_settings(config)}
+            settings = without_setup(settings)
         else:
             settings |= addresses.of_first | own_controllers
             settings["listeners"] += own_listener
@@ -112,6 +119,11 @@ def plan_processes(
     for plan in plans:
         BrokerConfig.from_properties(plan.settings)
     return plans
+
+
+def without_setup(settings: Mapping[str, str]) -> dict[str, str]:
+    """Only process 0 applies the set-up, and only at the start of the service."""
+    return {key: value for key, value in settings.items() if key not in SETUP_KEYS}
 
 
 def _connections_within_the_machine(config: BrokerConfig, static: Mapping[str, str]) -> dict[str, str]:

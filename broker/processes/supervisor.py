@@ -28,7 +28,7 @@ from millstream.broker.platform.service_manager import ALIVE, READY, STOPPING, S
 from millstream.broker.processes import Started
 from millstream.broker.processes.member import Member
 from millstream.broker.processes.moves import Moves
-from millstream.broker.processes.plan import ProcessPlan
+from millstream.broker.processes.plan import ProcessPlan, without_setup
 
 logger = logging.getLogger(__name__)
 
@@ -157,9 +157,8 @@ class Supervisor:
         if member is first or (first.has_joined and first.child is not None) or os.path.exists(member.plan.directory):
             assert member.child is not None
             member.has_settings = True
-            member.child.channel.send(
-                settings=dict(member.plan.settings), log_level=self._log_level, is_first=member is first
-            )
+            settings = without_setup(member.plan.settings) if self._was_ready else dict(member.plan.settings)
+            member.child.channel.send(settings=settings, log_level=self._log_level, is_first=member is first)
             if member is first:
                 self._report_admin_ports()
 

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 
 from millstream.broker.client.acls import EVERYTHING, create_acls, describe_acls, row_of
 from millstream.broker.client.client import Client
 from millstream.broker.client.quotas import Entity, alter_quotas, comparable, describe_quotas
-from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users, is_password
+from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users
 from millstream.broker.security import Acl, PatternType, word_of
 from millstream.broker.setup.description import Place, Quota, User
 from millstream.broker.setup.plan import Change, Plan, refused_at
 
 ACLS_PER_REQUEST = 1000
+
+# (mechanism, user, password) -> whether the user has this password. None if that cannot be tested.
+PasswordCheck = Callable[[str, str, str], bool | None]
 
 
 def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> None:
@@ -34,15 +37,13 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
         plan.add(change, partial(alter_quotas, client, entity, different))
 
 
-def plan_users(plan: Plan, client: Client, users: Mapping[str, User]) -> None:
-    """A password cannot be read, so a login tests it. If no login is possible, an existing password stays."""
+def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
+    """A password cannot be read, so `matches` tests it. If it cannot, an existing password stays."""
     present = describe_users(client) if users else {}
     untested = []
     for name, user in users.items():
         iterations = present.get(name, {})
-        logins = {
-            each: is_password(client, each, name, user.password) for each in user.mechanisms if each in iterations
-        }
+        logins = {each: matches(each, name, user.password) for each in user.mechanisms if each in iterations}
         if set(logins.values()) == {None}:
             untested.append(name)
         mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]

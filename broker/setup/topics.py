@@ -51,7 +51,7 @@ class TopicState:
 
 
 def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict[str, TopicState]:
-    _check_collisions(topics)
+    check_collisions(topics)
     existing = _existing(client, list(topics)) if topics else {}
     wanted = [name for name in existing if topics[name].settings or topics[name].records]
     described = describe_many_configs(client, ResourceType.TOPIC, wanted)
@@ -63,7 +63,7 @@ def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict
     }
 
 
-def _check_collisions(topics: Mapping[str, Topic]) -> None:
+def check_collisions(topics: Mapping[str, Topic]) -> None:
     """The broker would only refuse the second topic when the first one exists."""
     seen: dict[str, Topic] = {}
     for name, topic in topics.items():

@@ -54,8 +54,9 @@ class AsyncCluster:
         settings: Mapping[str, object] | None = None,
         directory: str | Path | None = None,
         restore: str | PathLike[str] | None = None,
+        setup: str | PathLike[str] | None = None,
     ) -> None:
-        self.cluster = Cluster(nodes, settings=settings, directory=directory, restore=restore)
+        self.cluster = Cluster(nodes, settings=settings, directory=directory, restore=restore, setup=setup)
 
     @property
     def bootstrap(self) -> str:

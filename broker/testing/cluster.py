@@ -39,6 +39,8 @@ class Cluster(ClusterClient):
 
     With `restore`, the cluster begins with a copy of the backup in this directory, which `millstream backup` made. Each
     node has a replica of every partition. The backup does not change.
+
+    `setup` is a set-up file with topics, groups and more. Each node applies it whenever it starts.
     """
 
     def __init__(
@@ -48,10 +50,13 @@ class Cluster(ClusterClient):
         settings: Mapping[str, object] | None = None,
         directory: str | Path | None = None,
         restore: str | PathLike[str] | None = None,
+        setup: str | PathLike[str] | None = None,
     ) -> None:
         super().__init__(bootstrap="")
         self._node_count = nodes
         self._settings = {key: setting_text(value) for key, value in (settings or {}).items()}
+        if setup is not None:
+            self._settings["setup.file"] = str(Path(setup).absolute())
         self._is_temporary = directory is None
         self._restore = None if restore is None else Path(restore)
         self.directory = Path(directory) if directory is not None else Path()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from support.toolchains.clients import node_packages
@@ -31,3 +32,16 @@ def test_example_in_go_passes() -> None:
     outcome = subprocess.run(command, cwd=project, capture_output=True, text=True)
     assert outcome.returncode == 0, outcome.stdout + outcome.stderr
     assert "--- PASS: TestAnOrderArrives" in outcome.stdout
+
+
+def test_npm_test_of_the_example_starts_a_node_with_the_setup_file() -> None:
+    environment = {
+        **os.environ,
+        "NODE_PATH": str(node_packages() / "node_modules"),
+        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    }
+    outcome = subprocess.run(
+        ["npm", "test"], cwd=ROOT / "examples" / "setup", env=environment, capture_output=True, text=True
+    )
+    assert outcome.returncode == 0, outcome.stdout + outcome.stderr
+    assert "pass 1" in outcome.stdout

@@ -75,3 +75,23 @@ def test_compose_file_starts_nodes_that_store_records(
         assert compose("exec", "--no-TTY", service, "bash", "-c", script).strip() == "hello"
     finally:
         docker("compose", f"--project-name={project}", *files, "down", "--volumes")
+
+
+def test_container_of_the_example_is_healthy_when_its_setup_is_applied(tmp_path: Path) -> None:
+    image = millstream_image("millstream")
+    if docker("compose", "version").returncode:
+        pytest.skip("needs the Compose plugin of Docker")
+    changes = f'{{image: "{image}", ports: !reset [], environment: {{KAFKA_CREATE_TOPICS: "state:1:1:compact"}}}}'
+    (tmp_path / "override.yaml").write_text(f"services:\n  kafka: {changes}\n")
+    files = (f"--file={ROOT}/examples/setup/compose.yaml", f"--file={tmp_path}/override.yaml")
+    compose = ("compose", f"--project-name=test-{uuid.uuid4().hex[:8]}", *files)
+    script = "millstream apply /setup/millstream.yaml --dry-run >&2 && kafka-topics --list"
+    try:
+        started = docker(*compose, "up", "--wait", "--wait-timeout=90")
+        assert started.returncode == 0, started.stderr
+        listed = docker(*compose, "exec", "--no-TTY", "kafka", "bash", "-c", script)
+        assert listed.stdout.split() == ["dlq.photos", "photos", "state"], listed.stderr
+        log = docker(*compose, "logs").stdout
+        assert "applied     /setup/millstream.yaml, KAFKA_CREATE_TOPICS" in log.partition("Kafka Server started")[0]
+    finally:
+        docker(*compose, "down", "--volumes")

@@ -81,3 +81,17 @@ def test_broker_accepts_the_configuration_of_the_manifests() -> None:
 
     secure = helm("template", "millstream", str(CHART), "--values", str(CHART / "values-tls.yaml"))
     assert set(config_of_first_node(secure).security_protocols.values()) == {"SSL"}
+
+
+def test_pods_get_the_setup_file_and_its_records_unchanged(tmp_path: Path) -> None:
+    files = {"setup.yaml": "topics:\n  prices: {records: prices.txt}\n", "prices.txt": "  Zoë {{ 2 }}\r\n\n"}
+    for name, text in files.items():
+        (tmp_path / name).write_bytes(text.encode())
+    given = (f"--set-file=setup={tmp_path}/setup.yaml", f"--set-file=setupFiles.prices\\.txt={tmp_path}/prices.txt")
+
+    manifests = helm("template", "millstream", str(CHART), *given)
+
+    [mounted] = [each["data"] for each in resources(manifests) if each["kind"] == "ConfigMap"]
+    assert {name: mounted[name] for name in files} == files
+    config = config_of_first_node(manifests)
+    assert (config.setup_file, config.default_replication_factor) == ("/etc/millstream/setup.yaml", 3)

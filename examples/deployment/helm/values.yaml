@@ -15,6 +15,11 @@ config:
   min.insync.replicas: 2
   auto.create.topics.enable: false
 
+# The text of a set-up file: --set-file setup=millstream.yaml. A pod is ready when it has applied the file.
+setup: ""
+# The files with records and schemas that it names, by their names: --set-file 'setupFiles.orders\.avsc=orders.avsc'.
+setupFiles: {}
+
 # Of clients and between nodes: PLAINTEXT, SSL, SASL_SSL or SASL_PLAINTEXT.
 protocol: PLAINTEXT
 # A Secret whose entries are files in /etc/kafka/secrets, such as a certificate.

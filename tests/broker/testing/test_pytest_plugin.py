@@ -83,3 +83,29 @@ def test_running_cluster_is_used_and_an_unused_plugin_imports_nothing(broker: Br
 
     assert "2 passed" in output, output
     assert f"address {broker.bootstrap}" in output
+
+
+TESTS_WITH_A_SETUP = """
+import pytest
+
+
+def test_shared_node(millstream):
+    assert "orders" in millstream.topics()
+
+
+@pytest.mark.millstream_cluster(nodes=1)
+def test_own_cluster(millstream_cluster):
+    assert millstream_cluster.topics() == ["orders"]
+"""
+
+
+@pytest.mark.parametrize("is_running", [False, True], ids=["own node", "running cluster"])
+def test_all_clusters_begin_with_the_setup_file(is_running: bool, broker: BrokerProcess, tmp_path: Path) -> None:
+    pytest.importorskip("pytest_asyncio")
+    (tmp_path / "test_application.py").write_text(TESTS_WITH_A_SETUP)
+    (tmp_path / "setup.yaml").write_text("topics: {orders: {partitions: 2}}")
+    running = [f"--millstream-bootstrap={broker.bootstrap}"] if is_running else []
+
+    output = run_application_tests(tmp_path, "--millstream-setup=setup.yaml", *running)
+
+    assert "2 passed" in output, output

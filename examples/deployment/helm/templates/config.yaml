@@ -18,7 +18,21 @@ data:
     log.dirs=/data
     admin.host=0.0.0.0
     admin.port=9644
+    {{- if .Values.setup }}
+    setup.file=/etc/millstream/setup.yaml
+    {{- /* Otherwise, the pod that starts first could create the topics with a single replica. */}}
+    {{- if not (hasKey .Values.config "default.replication.factor") }}
+    default.replication.factor={{ min 3 (int .Values.replicaCount) }}
+    {{- end }}
+    {{- end }}
     {{- range $key, $value := .Values.config }}
     {{- /* Without toJson, large numbers become 1.07e+09. */}}
     {{ $key }}={{ if kindIs "string" $value }}{{ $value }}{{ else }}{{ toJson $value }}{{ end }}
     {{- end }}
+  {{- with .Values.setup }}
+  {{- if not (kindIs "string" .) }}{{ fail "setup must be the text of a file: use --set-file setup=FILE, or write `setup: |`" }}{{ end }}
+  setup.yaml: {{ toJson . }}
+  {{- end }}
+  {{- range $name, $text := .Values.setupFiles }}
+  {{ toJson $name }}: {{ toJson $text }}
+  {{- end }}
