@@ -24,6 +24,7 @@ BACKGROUND = SCRIPTS["In the background, on a random port"]
 RUN_TESTS = """#!/bin/sh
 set -e
 echo "$KAFKA_BOOTSTRAP_SERVERS" >address
+millstream topics list >topics
 echo "one coffee" | millstream produce orders
 millstream consume orders >received
 exit "${STATUS:-0}"
@@ -35,6 +36,7 @@ def project(tmp_path: Path) -> Path:
     """A checkout with the command `./run-tests`. The `millstream` in its folder bin records the ids of processes."""
     (tmp_path / "bin").mkdir()
     (tmp_path / "temporary").mkdir()
+    (tmp_path / "millstream.yaml").write_text(FILES["millstream.yaml"])
     command = f'#!/bin/sh\necho $$ >>"{tmp_path}/pids"\nexec "{sys.executable}" -m millstream "$@"\n'
     for name, text in (("run-tests", RUN_TESTS), ("bin/millstream", command)):
         (tmp_path / name).write_text(text)
@@ -76,6 +78,7 @@ def test_script_runs_the_tests_and_leaves_nothing_behind(project: Path, title: s
 
     assert status == 0, output
     check_that_tests_ran_and_broker_ended(project)
+    assert ("payments" in (project / "topics").read_text()) == ("--setup" in SCRIPTS[title])
     assert not list((project / "temporary").iterdir())
 
 
