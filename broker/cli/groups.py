@@ -182,7 +182,7 @@ def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue |
 
 def _show_uncommitted(uncommitted: Uncommitted) -> None:
     for (topic, index), records in uncommitted.items():
-        show(f"{topic}-{index} has no committed offset, so the lag includes its {counted(records, 'record')}.")
+        say(f"{topic}-{index} has no committed offset, so the lag includes its {counted(records, 'record')}.")
 
 
 def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int:
