@@ -68,8 +68,8 @@ SCENARIOS = (
     Scenario("java", "`kafka-producer-perf-test` with a payload file", loads.produce_with_java, needs_java=True),
     Scenario("read", "four consumers that each read all events", loads.read),
     Scenario(
-        "latency", "p99 from producer to consumer at 5,000 events/s",
-        partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8, rate_limit=5000.0),
+        "latency", "p99 from producer to consumer at 2,000 events/s",
+        partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8, rate_limit=2000.0),
         "p99_us", _ALL[:3],
     ),
     Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s"),

@@ -5,9 +5,10 @@ from __future__ import annotations
 import dataclasses
 
 import pytest
+from style.source_files import ROOT
 
 from laboratory import results
-from laboratory.performance_page import headline, missing
+from laboratory.performance_page import headline, missing, render
 from laboratory.scenarios import SCENARIOS, SIDES
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
 from laboratory.turn import require_all_records
@@ -114,3 +115,11 @@ def test_scenario_measures_millstream(name):
 
     assert rounds is not None, lines
     assert results.median(rounds, "durable", scenario.metric) > 0
+
+
+@pytest.mark.parametrize("page", ["docs/PERFORMANCE.md", "README.md"])
+def test_page_shows_the_stored_results(page):
+    stored, text = results.load(ROOT / "docs" / "performance.json"), (ROOT / page).read_text()
+
+    assert missing(stored) == []
+    assert render(text, stored) == text
