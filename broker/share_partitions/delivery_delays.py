@@ -282,7 +282,7 @@ class DeliveryDelays:
         """Returns whether members can acquire more. The batches in `hidden` have no jobs, because they are aborted."""
         has_due = False
         for position, header in iterate_batches(data):
-            # The rule may change meanwhile. Then earlier records are unchecked again.
+            # After a compaction or a change of the rule, earlier records are unchecked again.
             while (offset := self._records.next_unchecked) is not None and start_offset <= offset < header.next_offset:
                 config = self._config
                 earlier_ms = skipped_ms(self._skipped, header.max_timestamp) if self._skipped else 0
@@ -295,7 +295,8 @@ class DeliveryDelays:
                     finding = self._loop.create_task(in_worker(find_delayed, data, position, header, **find))
                     yield finding
                     delayed = finding.result()
-                if config.share_delivery_delay_ms == self._config.share_delivery_delay_ms:
+                has_same_rule = config.share_delivery_delay_ms == self._config.share_delivery_delay_ms
+                if has_same_rule and self._records.next_unchecked == offset:
                     has_due = self._add_checked(header, delayed, earlier_ms) or has_due
                 yield
             start_offset = max(start_offset, header.next_offset)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import random
 import tracemalloc
@@ -12,7 +13,9 @@ from support.share_groups.leader import QUEUE, LeaderWorld, headers_of
 from support.share_groups.states import GROUP
 
 from millstream.broker.share_partitions.delivery_delays import CLOCK_CHECK_MS
+from millstream.broker.share_partitions.holes import Holes
 from millstream.broker.share_partitions.record_locks import ACCEPT, RELEASE, Acknowledgement
+from millstream.broker.share_partitions.record_ranges import Span
 from millstream.broker.share_partitions.share_partition import FetchLimits, SharePartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import Compression, Header, Record, build_batch
@@ -305,6 +308,25 @@ def test_newer_records_wait_while_too_many_jobs_are_delayed(jobs: Jobs, caplog: 
     assert "share.delivery.delay.max.records" in caplog.text
     jobs.loop.advance(1000)
     assert jobs.take() == list(range(11))
+
+
+@pytest.mark.parametrize("iterations", range(5))
+def test_no_job_is_early_when_compaction_is_noticed_while_a_thread_reads_due_times(jobs: Jobs, iterations: int) -> None:
+    jobs.write(("deliver-after", HOUR_MS), ("deliver-after", HOUR_MS))
+    assert jobs.take() == []
+    jobs.write(("deliver-after", HOUR_MS), compression=Compression.LZ4)
+
+    async def fetch_and_notice_compaction() -> None:
+        jobs.shared.fetch("m1", FetchLimits(records=10, size_bytes=9999, batch_size=10, is_strict=False))
+        for _ in range(iterations):
+            await asyncio.sleep(0)
+        await jobs.shared.give_up_deleted(Holes([Span(1, 1)]))
+
+    jobs.run(fetch_and_notice_compaction())
+
+    assert jobs.take() == []
+    jobs.loop.advance(HOUR_MS)
+    assert jobs.take() == [0, 2]
 
 
 def test_deleted_jobs_become_dead_letters(jobs: Jobs, caplog: pytest.LogCaptureFixture) -> None:
