@@ -415,6 +415,7 @@ class SharePartition:
         if self.error is not ErrorCode.NONE or self.partition.check_leader(self.leader_epoch) is not ErrorCode.NONE:
             return False
         config, log_start_offset = self._config(), self.partition.log_start_offset
+        failed_before = self.stored.failed_write_count
         if (delays := self._follow_delay_setting(config)) is not None:
             delays.drop_deleted(config)
         else:
@@ -426,8 +427,9 @@ class SharePartition:
         await self.stored.settled()
         if self.error is ErrorCode.NONE and self.stored.start_offset < self._locks.start_offset:
             # The change could not be stored, or all deleted records were finished.
-            return await self.stored.begin(self._store(())) is ErrorCode.NONE and not is_in_work
-        return self.error is ErrorCode.NONE and not is_in_work
+            await self.stored.begin(self._store(()))
+        # The start does not show a failure: it stays before holes, and before records that wait for their dead letter.
+        return self.error is ErrorCode.NONE and self.stored.failed_write_count == failed_before and not is_in_work
 
     def _drop_deleted(self) -> None:
         if lost := self._locks.drop_before(self.partition.log_start_offset):

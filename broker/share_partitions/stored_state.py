@@ -43,6 +43,7 @@ class StoredState:
     ) -> None:
         # The one that the coordinator has. A new state has none.
         self.start_offset = NO_START_OFFSET
+        self.failed_write_count = 0
         self._identity = identity
         self._leader_epoch = leader_epoch
         self._states = states
@@ -78,6 +79,8 @@ class StoredState:
         code = await self._states.write(identity.group_id, (identity.topic_id, identity.index), change)
         if code is ErrorCode.NONE:
             self.start_offset = max(self.start_offset, change.start_offset)
+        else:
+            self.failed_write_count += 1
         return code
 
     async def find_dead(self, dead: Sequence[DeadRecords]) -> ErrorCode:

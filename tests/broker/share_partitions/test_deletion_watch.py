@@ -152,6 +152,19 @@ def test_deleted_jobs_are_given_up_when_the_coordinator_is_back(queue):
     assert queue.lag() == 6
 
 
+def test_deleted_jobs_get_their_dead_letters_when_the_coordinator_can_write_again(queue):
+    queue.group_settings = DELAYS
+    queue.delete_before(1)  # From now on, the leader can read the state without a write.
+    queue.partition.refuse_with = ErrorCode.NOT_ENOUGH_REPLICAS
+    queue.delete_before(4)
+    queue.loop.advance(30_000)
+
+    queue.partition.refuse_with = None
+    queue.loop.advance(30_000)
+
+    assert ([int(headers_of(each)["offset"]) for each in queue.letters()], queue.lag()) == ([0, 1, 2, 3], 6)
+
+
 def test_jobs_in_the_copy_of_a_mirror_are_left_to_the_other_cluster(queue, caplog):
     queue.group_settings = DELAYS
     queue.source.mirrored_by("old")
