@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Callable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set
 from functools import cached_property
 from typing import TYPE_CHECKING
 
@@ -100,9 +100,10 @@ class GroupCoordinator:
 
     def on_partitions_added(self, topic_ids: Set[bytes]) -> None:
         """Share groups read them from their beginning."""
-        if not topic_ids:
-            return
-        groups = (group for shard in self._runtime.shards() for group in shard.groups.values())
+        if topic_ids:
+            self._runtime.run_on_all(lambda shard, _: self._add_share_partitions(shard.groups.values(), topic_ids))
+
+    def _add_share_partitions(self, groups: Iterable[Group], topic_ids: Set[bytes]) -> None:
         if shared := [group for group in groups if group.group_type == SHARE_PROTOCOL]:
             task = self._loop.create_task(self.share.add_partitions(shared, topic_ids), name="add-share-partitions")
             self._adding.add(task)

@@ -186,6 +186,19 @@ def test_only_added_partitions_begin_at_offset_0_when_one_share_coordinator_fail
     assert [start for _, (_, start) in sorted(world.share_states.states.items())] == [-1, -1, -1, -1, 0, 0]
 
 
+def test_added_partitions_get_their_state_without_members_when_the_coordinator_is_loading(world: GroupWorld) -> None:
+    member = ShareMember(world, "A", "orders")
+    member.heartbeat()
+    member.leave()
+    world.coordinator.on_elected(world.partition, 1)
+
+    world.set_topic("orders", 6)
+    world.coordinator.on_partitions_added({world.topics["orders"].topic_id})
+    world.loop.settle()
+
+    assert [start for _, (_, start) in sorted(world.share_states.states.items())] == [-1, -1, -1, -1, 0, 0]
+
+
 def test_second_member_waits_for_the_share_states_of_the_first(world: GroupWorld) -> None:
     world.share_states.paused = asyncio.Event()
     first, second = ShareMember(world, "A", "orders"), ShareMember(world, "B", "orders")
