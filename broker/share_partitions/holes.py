@@ -11,7 +11,7 @@ from millstream.broker.partition import Partition
 from millstream.broker.share_partitions.due_times import UNPACKED_BYTES_MAX
 from millstream.broker.share_partitions.log_reader import READ_BYTES, isolation_of, require_intact
 from millstream.broker.share_partitions.record_ranges import Span, record_count, without
-from millstream.protocol.records import iterate_batches, read_records
+from millstream.protocol.records import iterate_batches, read_outlines, read_record_block
 
 # Each hole divides the state of a share partition, and its members pay for each part at every fetch.
 HOLES_MAX = 2000
@@ -58,6 +58,6 @@ def _holes_in(data: bytes | memoryview, start_offset: int, end_offset: int) -> t
         if header.is_control or header.record_count == next_offset - header.base_offset:
             present.append(Span(header.base_offset, header.last_offset))
         elif header.record_count:
-            records = read_records(data, position, header, decompressed_bytes_max=UNPACKED_BYTES_MAX)
-            present += [Span(each.offset, each.offset) for each in records]
+            outlines = read_outlines(read_record_block(data, position, header, UNPACKED_BYTES_MAX), header)
+            present += [Span(offset, offset) for offset, *_ in outlines]
     return list(without([Span(start_offset, min(next_offset, end_offset) - 1)], present)), next_offset
