@@ -7,23 +7,29 @@ halves are one history, and all checks apply to it.
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Iterator
 
 from histories import ending
-from histories.actors import fork, together, transact, write
+from histories.actors import fork, records_for, together, transact, transactional, write
 from histories.cluster import Broker, Cluster, Shape
 from histories.groups import Group
-from histories.history import Anomaly, FinalLog
+from histories.history import Anomaly, FinalLog, Outcome
 from histories.log_model import LogModel
 from histories.plan import Feature
 from histories.proxy import Disturbance, SlowLine
 from histories.run import Run
+from histories.session import Draft
 
 KAFKA = Broker(kafka_version="4.4.0")
 KAFKA_SETTINGS = {"message.max.bytes": "40000", "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000"}
 CLIENT_ID = "millstream-mirror"
-# The clients write about 10 KB/s, so records queue up behind both limits.
-QUOTAS = ("producer_byte_rate=5000", "consumer_byte_rate=5000")
+QUOTAS = ("producer_byte_rate=6000", "consumer_byte_rate=6000")
+# `verify` reads everything again, which would take minutes.
+LAST_QUOTAS = ("producer_byte_rate=60000", "consumer_byte_rate=60000")
+# Committed on each side at once, however busy the computer is. It is more than a quota allows in its window of 11 s.
+BURST_BYTES = 120_000
+BURST_RECORD_BYTES = 3000
 LINE_BYTES_PER_S = (8_000, 16_000, 32_000)
 DELAY_S_MAX = 0.05
 LOG, TABLE = "moved", "moved-table"
@@ -71,13 +77,16 @@ class Migration(Feature):
         run.complete_topics |= old.topics.keys()
         for group in self._groups:
             group.run = run
-        await together([self._use(run), self._create_way_back()])
+        await together([self._use(run), self._write_burst(run), self._create_way_back()])
 
     async def finish(self) -> None:
         run, old = self.run, self._old
         await ending.wait_for_transactions(run)
         await ending.append_to(run, run.partitions(LOG, TABLE))
         await together(group.catch_up(fork(self.random)) for group in self._groups)
+        await self._succeed(run, "mirrors", "sync", "back")
+        await self._succeed(old, "quotas", "set", *LAST_QUOTAS, "--client", CLIENT_ID)
+        old.cluster.proxy.line = None
 
         async def differences() -> object:
             for command in (("sync", "back"), ("verify", "back"), ("verify", "main")):
@@ -112,8 +121,25 @@ class Migration(Feature):
         producers = [act(run, fork(random), random.choice(run.clients), [LOG, TABLE]) for act in (write, transact)]
         await together([*producers, *(group.consume(fork(random)) for group in self._groups)])
 
+    async def _write_burst(self, run: Run) -> None:
+        """Not compressed, in transactions. Each third one is aborted."""
+        random, drafts = fork(self.random), records_for(run, LOG, TABLE)
+        id, commits, committed_bytes = f"burst-{random.getrandbits(32)}", itertools.cycle([False, True, True]), 0
+        while committed_bytes < BURST_BYTES:
+            async with transactional(run, random.choice(run.clients), id) as session:
+                while committed_bytes < BURST_BYTES:
+                    await session.begin()
+                    sends = []
+                    for _ in range(3):
+                        sends += await session.send(list(map(_enlarged, drafts(random))))
+                    await session.end(commit=next(commits))
+                    if sends[0].transaction.outcome is Outcome.OK:
+                        committed_bytes += sum(len(each.value or "") for each in sends)
+            await run.pause(random)
+
     async def _stop_clients_of(self, old: Run) -> None:
-        await self.run.goes_on_after(self.random.uniform(8, 15))
+        await self._write_burst(old)
+        await asyncio.sleep(self.random.uniform(8, 15))
         old.ending.set()
 
     async def _create_way_back(self) -> None:
@@ -135,3 +161,7 @@ class Migration(Feature):
         addresses = ",".join(f"127.0.0.1:{node.direct_port}" for node in at.cluster.nodes)
         status, output = await self.run.cluster.command(*command, "-b", addresses)
         return f"{' '.join(command)}: {output}" if status else ""
+
+
+def _enlarged(draft: Draft) -> Draft:
+    return draft if draft.size is None else draft._replace(size=BURST_RECORD_BYTES)
