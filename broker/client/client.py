@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 RETRY_BACKOFF_S = 0.1
 _TOPIC_NAME_RULE = "this is not a valid name. A name has up to 249 ASCII letters, digits, '.', '_' and '-'"
 # `unreachable` tries a broker again after this multiple of the time that the last attempt took.
-UNREACHABLE_PAUSE_FACTOR = 10
+UNREACHABLE_PAUSE_FACTOR = 4
 
 # Key types of FindCoordinator.
 GROUP_KEY = 0

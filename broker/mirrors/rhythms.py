@@ -66,7 +66,7 @@ def read_rhythms(client: Client, partitions: Collection[TopicPartition]) -> dict
             times[topic].add(time_s)
         has_older = [one for one, time_s in oldest.items() if found.get(one) != time_s]
         oldest = {one: oldest[one] for one in has_older if len(times[one[0]]) <= PAUSES_MAX}
-    rhythms = {topic: _rhythm(sorted(seen), now_s) for topic, seen in times.items() if len(seen) > 1}
+    rhythms = {topic: rhythm_of(sorted(seen), now_s) for topic, seen in times.items() if len(seen) > 1}
     return {topic: rhythm for topic, rhythm in rhythms.items() if rhythm.undecided_s}
 
 
@@ -78,7 +78,10 @@ def _ages() -> Iterator[float]:
     yield AGE_S_MAX
 
 
-def _rhythm(times: list[float], now_s: float) -> Rhythm:
-    """The clock of a producer can be ahead."""
+def rhythm_of(times: list[float], now_s: float) -> Rhythm:
+    """`times` are sorted, and at least two. The clock of a producer can be ahead."""
     pauses = [later - earlier for earlier, later in pairwise(times)]
-    return Rhythm(median_low(pauses), len(pauses), max(0.0, now_s - times[-1]))
+    usual = Rhythm(median_low(pauses), len(pauses), max(0.0, now_s - times[-1]))
+    # A slow producer can have begun, or be left, after a fast one.
+    last = usual._replace(pause_s=pauses[-1])
+    return last if last.pause_s > usual.pause_s and last.is_worth_waiting else usual

@@ -6,6 +6,7 @@ import pytest
 
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
 from millstream.broker.mirrors.completeness import why_incomplete
+from millstream.broker.mirrors.rhythms import rhythm_of
 
 
 @pytest.mark.parametrize(
@@ -24,3 +25,21 @@ def test_copy_is_complete_only_when_it_equals_its_source(state: str, end_offset:
     found = why_incomplete("orders-0", TopicStatus("orders", state), copy, source_end=20)
     assert why in found
     assert bool(found) == bool(why)
+
+
+@pytest.mark.parametrize(
+    ("times", "waits_s"),
+    [
+        ([96, 99], 5),
+        ([87, 90, 93, 96, 99], 5),
+        ([93, 94, 95, 96, 99], 5),
+        ([-3600, 93, 96, 99], 5),
+        ([70, 73, 76, 79], 0),
+        ([60, 99], 0),
+        ([203, 206, 209], 6),
+    ],
+    ids=["twice", "steady", "after a fast one", "after old records", "stopped", "one long pause", "clock ahead"],
+)
+def test_promotion_waits_for_two_pauses_of_a_slow_producer(times, waits_s):
+    rhythm = rhythm_of(times, 100)
+    assert (rhythm.undecided_s if rhythm.is_worth_waiting else 0) == waits_s
