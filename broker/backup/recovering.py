@@ -56,7 +56,7 @@ from millstream.broker.metadata_log import (
 )
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
-from millstream.protocol.records import BatchHeader, iterate_batches
+from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
@@ -82,7 +82,8 @@ class FoundPartition:
         self.end_offset = batch.next_offset
         self.records += batch.record_count
         self.leader_epoch = max(self.leader_epoch, batch.partition_leader_epoch)
-        self.producer_id = max(self.producer_id, batch.producer_id)
+        if batch.producer_id < CHOSEN_PRODUCER_ID_MIN:  # the cluster must never count up to chosen ids
+            self.producer_id = max(self.producer_id, batch.producer_id)
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -11,6 +12,10 @@ from confluent_kafka import TopicPartition
 from support.faults.directory_tree import tree
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
+
+from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.client.producer import new_producer_id
+from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
 pytestmark = pytest.mark.slow
 
@@ -69,6 +74,21 @@ def test_every_record_and_offset_is_there_when_metadata_and_identity_are_lost(
         deliver(producer(node.bootstrap, enable_idempotence=True), "orders", [{"value": b"new", "partition": 0}])
     node.restart()
     assert values(node, 0) == [*VALUES, b"new", b"new", b"new"]
+
+
+def test_new_producers_get_no_ids_of_the_range_of_first_records(start_broker, message, tmp_path):
+    (tmp_path / "orders.txt").write_text("first\n")
+    (tmp_path / "setup.yaml").write_text("topics: {orders: {records: orders.txt}}")
+    node = start_broker({"setup.file": str(tmp_path / "setup.yaml")})
+    node.kill()
+    shutil.rmtree(node.data_directory / "metadata")
+
+    message("recover", "--data", node.data_directory)
+    node.start()
+
+    with closing(Client(Bootstrap(parse_addresses(node.bootstrap), TIMEOUT_S))) as client:
+        assert new_producer_id(client)[0] < CHOSEN_PRODUCER_ID_MIN
+    assert values(node, 0) == [b"first"]
 
 
 def test_missing_partitions_are_empty(node: BrokerProcess, message: Message) -> None:
