@@ -17,6 +17,7 @@ digest. Brokers count their own ids from 0, and never reach these.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 
 from millstream.broker.client.client import Client
@@ -25,7 +26,7 @@ from millstream.broker.client.resumable_producer import counts_in_log, counts_of
 from millstream.broker.schemas.record_lines import Encoders
 from millstream.broker.setup.description import RecordsFile, Topic
 from millstream.broker.setup.plan import Change, Plan
-from millstream.broker.setup.record_files import FileRecords, message_bytes_max, read_records
+from millstream.broker.setup.record_files import FileRecords, is_compacted, message_bytes_max, read_records
 from millstream.broker.setup.subjects import Subjects
 from millstream.broker.setup.topics import TopicState, wait_for_topics
 from millstream.broker.text import count_text
@@ -46,7 +47,7 @@ class FirstRecords:
         if topic.records is None:
             return
         records = self._read(topic.name, topic.records, state.partitions)
-        written = self._written(plan, topic, records, state.present_partitions)
+        written = self._written(plan, topic, records, state)
         missing = 0 if written is None else records.count - sum(written.values())
         if missing:
             records.check(state.settings)
@@ -68,44 +69,47 @@ class FirstRecords:
         wait_for_topics(self._client, [topic])
         partitions = len(self._client.partitions(topic.name))
         records = self._read(topic.name, file, partitions)
-        written = self._written(Plan(), topic, records, partitions)
+        written = self._written(Plan(), topic, records, replace(state, present_partitions=partitions))
         if written is None:
             return False
         bytes_max = message_bytes_max(state.settings)
         return write_once(self._client, topic.name, _producer_id(records), records.by_partition, written, bytes_max)
 
-    def _written(self, plan: Plan, topic: Topic, records: FileRecords, partitions: int) -> Mapping[int, int] | None:
+    def _written(self, plan: Plan, topic: Topic, records: FileRecords, state: TopicState) -> Mapping[int, int] | None:
         """How many of its records each partition has had. None if the topic began with other records."""
         assert topic.records is not None
         client, name, producer_id = self._client, topic.name, _producer_id(records)
-        ends = {index: end for (_, index), end in end_offsets(client, [(name, i) for i in range(partitions)]).items()}
+        partitions = [(name, index) for index in range(state.present_partitions)]
+        ends = {index: end for (_, index), end in end_offsets(client, partitions).items()}
         used = [index for index, end in ends.items() if end]
         if not used:
             return {}
         wanted = {index: len(each) for index, each in records.by_partition.items()}
         counts = counts_of_leaders(client, name, used)
         starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
-        # Leaders forget a producer after a day, but its batches are still in the log. The log is only read if records
-        # are certainly missing, and to its end only if it began with ours.
-        is_short = any(ends.get(index, 0) < count for index, count in wanted.items())
-        unread = {index: starts[index] for index in used if is_short and producer_id not in counts[index]}
-        for index in unread:
-            unread[index] = max(starts[index], min(ends[index], wanted.get(index, 1)))
-            counts[index] |= counts_in_log(client, (name, index), starts[index], unread[index])
+        # Here, our records can have been deleted. Unless some are found, they count as written.
+        cleaned = {i for i in used if starts[i] or (is_compacted(state.settings) and ends[i] >= wanted.get(i, 0))}
+        # Leaders forget a producer after a day, but its batches are still in the log. The log is only read if there is
+        # a sign of a stopped run, and to its end only if it began with ours.
+        unknown = [index for index in used if producer_id not in counts[index]]
+        if any(ends.get(index, 0) < count for index, count in wanted.items()):
+            doubtful = unknown
+        else:
+            doubtful = [i for i in unknown if i in wanted and i not in cleaned] if unknown != used else []
+        read_until = {index: max(starts[index], min(ends[index], wanted.get(index, 1))) for index in doubtful}
+        for index, end in read_until.items():
+            counts[index] |= counts_in_log(client, (name, index), starts[index], end)
         producer_ids = {each for found in counts.values() for each in found}
         if producer_id not in producer_ids:
             _explain(plan, topic.name, topic.records, max(map(_record_count, producer_ids), default=0), ends)
             return None
-        for index, start in unread.items():
-            counts[index] |= counts_in_log(client, (name, index), start, ends[index])
         written = {}
         for index, count in wanted.items():
-            known, end = counts.get(index, {}).get(producer_id), ends.get(index, 0)
-            if known is None:
-                # If they can have been deleted, they count as written.
-                known = count if end >= count or starts.get(index) else 0
+            found, end = counts.get(index, {}), ends.get(index, 0)
+            if index in read_until and found.get(producer_id) != count:
+                found |= counts_in_log(client, (name, index), read_until[index], end)
             # Records after the end offset still wait for replicas. Sending them again waits, too.
-            written[index] = min(known, end)
+            written[index] = min(found.get(producer_id, count if index in cleaned else 0), end)
         return written
 
 

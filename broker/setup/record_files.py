@@ -41,11 +41,10 @@ class FileRecords:
 
     def check(self, settings: Settings) -> None:
         """Raises SetupError for a record that a topic with these settings would refuse."""
-        is_compacted = "compact" in (settings.get("cleanup.policy") or "")
-        bytes_max, times = message_bytes_max(settings), _allowed_times(settings)
+        needs_keys, bytes_max, times = is_compacted(settings), message_bytes_max(settings), _allowed_times(settings)
         for records in self.by_partition.values():
             for record in records:
-                if is_compacted and record.key is None:
+                if needs_keys and record.key is None:
                     problem = "a compacted topic needs keys: set `key_separator`, or `format: json`"
                 elif size_of(record) > bytes_max // 2 and _batch_size(record) > bytes_max:
                     problem = f"the record is larger than the topic's max.message.bytes={bytes_max}"
@@ -54,6 +53,10 @@ class FileRecords:
                 else:
                     continue
                 raise SetupError(Place(self.path, record.offset), problem)
+
+
+def is_compacted(settings: Settings) -> bool:
+    return "compact" in (settings.get("cleanup.policy") or "")
 
 
 def message_bytes_max(settings: Settings) -> int:

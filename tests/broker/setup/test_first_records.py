@@ -20,8 +20,9 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.connection import CLIENT_ID
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.quotas import alter_quotas
-from millstream.broker.client.resumable_producer import counts_of_leaders
+from millstream.broker.client.resumable_producer import counts_of_leaders, write_once
 from millstream.broker.setup import apply_setup, read_setup
+from millstream.protocol.records import Record
 
 pytestmark = pytest.mark.slow
 
@@ -212,6 +213,26 @@ def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
     others = write_others(broker, topic)
 
     assert "the last" in apply(broker, setup_text(topic), "--dry-run", code=3).out
+    apply(broker, setup_text(topic))
+
+    assert lines(broker, topic) == sorted(LINES + others)
+
+
+def test_partition_that_a_killed_run_did_not_reach_is_completed_after_others_filled_it(apply, broker, topic):
+    """In a cluster, a run can end between the requests to two leaders."""
+    apply(broker, setup_text(f"whole-{topic}") + f"  {topic}: {{partitions: 2}}")
+    first = [
+        Record(0, each.timestamp()[1], each.key(), each.value(), [])
+        for each in messages(broker, f"whole-{topic}")
+        if each.partition() == 0
+    ]
+    with closing(Client(bootstrap_of(broker))) as client:
+        [producer_id] = counts_of_leaders(client, f"whole-{topic}", [0])[0]
+        write_once(client, topic, producer_id, {0: first}, {}, 1000)
+    others = [f"other{number}:x" for number in range(400)]
+    Path("others.txt").write_text("\n".join(others))
+    assert run(["produce", topic, "-f", "others.txt", "-K", ":", "-b", broker.bootstrap]) == 0
+
     apply(broker, setup_text(topic))
 
     assert lines(broker, topic) == sorted(LINES + others)
