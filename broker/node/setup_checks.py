@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from millstream.broker.client.registry import RegistryClient
@@ -62,6 +62,8 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
         if metadata is None or topic.name not in metadata.topics_by_name:
             _check_replicas(topic, in_force or config, brokers_max)
             _check_records(topic, in_force, subjects)
+        else:
+            _check_records(replace(topic, partitions=None), None, subjects)
     return StartSetup(of_file, of_variable)
 
 

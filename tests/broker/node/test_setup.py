@@ -187,6 +187,19 @@ def test_mistake_at_a_restart_leaves_the_data_directory_as_it_was(processes, fil
     assert tree(broker.data_directory) == before
 
 
+def test_mistake_in_the_records_of_an_existing_topic_is_found_before_any_change(file, start_broker):
+    broker = start_broker({"create.topics": "prices"})
+    broker.stop()
+    before = tree(broker.data_directory)
+    file.write_text("topics:\n  new:\n  prices: {records: {file: prices.txt, format: json}}")
+
+    status, errors = refused_start(broker.data_directory, setup_file=str(file))
+
+    assert status == 2
+    assert "prices.txt, line 1: " in errors
+    assert tree(broker.data_directory) == before
+
+
 def test_limit_that_was_raised_at_run_time_counts_at_a_restart(file, start_broker):
     broker = start_broker()
     raised = "configs alter broker --set group.share.max.release.backoff.ms=900000"
