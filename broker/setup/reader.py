@@ -12,6 +12,7 @@ from itertools import product
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.config.text_files import TextFileError, read_text_file
+from millstream.broker.metadata import is_internal
 from millstream.broker.schemas.record_lines import InputFormat
 from millstream.broker.security import (
     CLUSTER_NAME,
@@ -125,6 +126,8 @@ def _topic(node: Node) -> Topic:
         read_count(given[key].place, key, given[key].text()) if key in given else None
         for key in ("partitions", "replicas")
     )
+    if "records" in given and is_internal(node.name):
+        raise given["records"].mistake(f"{node.name} belongs to the broker, so it cannot have first records")
     records = _records(given["records"]) if "records" in given else None
     return Topic(node.place, node.name, partitions, replicas, _settings(given.get("settings")), records)
 

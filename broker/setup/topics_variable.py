@@ -10,14 +10,16 @@ from millstream.broker.setup.reader import read_count
 VARIABLE = "KAFKA_CREATE_TOPICS"
 
 _POLICIES = ("compact", "delete")
+# No name has one of these separators, so KAFKA_CREATE_TOPICS_SEPARATOR need not be read.
+_ITEM = re.compile(r"[^\s,;|]+")
 
 
-def topics_from_variable(text: str, separator: str = ",") -> Setup:
-    """Only the name is needed. Blanks and line breaks separate topics, too. Raises SetupError."""
+def topics_from_variable(text: str) -> Setup:
+    """Only the name is needed. Raises SetupError."""
     # `environment: [NAME="..."]` of a compose file leaves the quotation marks in the value.
     text = re.sub(r"""^(["'])(.*)\1$""", r"\2", text.strip(), flags=re.DOTALL)
     items: list[str] = []
-    for item in re.sub(r"[ \t]*:[ \t]*", ":", text).replace(separator or ",", " ").split():
+    for item in _ITEM.findall(re.sub(r"[ \t]*:[ \t]*", ":", text)):
         if item in _POLICIES and items and items[-1].count(":") == 3:
             items[-1] += f",{item}"  # state:1:1:compact,delete
         else:

@@ -129,6 +129,7 @@ MISTAKES = [
     ("topics: &all\n  a: *all\n", 2, "no anchor before it"),
     ("topics:\n  a:\n    records: s.yml\n", 3, "s.yml does not exist; did you mean s.yaml?"),
     ("topics:\n  a:\n    records: {file: s.yaml, format: jsn}\n", 3, "did you mean json?"),
+    ("topics:\n  __consumer_offsets:\n    records: s.yaml\n", 3, "belongs to the broker"),
     ('groups:\n  "\\ud800":\n', 2, ""),
     ('groups:\n  a: {settings: {b: "\\U99999999"}}\n', 2, ""),
     ("schemas:\n  a: s.yaml\n", 2, "needs a `type`"),
@@ -256,7 +257,7 @@ def test_variable_lists_topics(text):
 
 def test_variable_needs_only_names_and_can_have_two_policies():
     assert topics_from_variable("") == Setup()
-    assert summary(topics_from_variable("a;b:2", ";")) == [("a", None, None, {}), ("b", 2, None, {})]
+    assert summary(topics_from_variable("a;b:2")) == [("a", None, None, {}), ("b", 2, None, {})]
     assert summary(topics_from_variable("a:1:1:compact,delete")) == [("a", 1, 1, {"cleanup.policy": "compact,delete"})]
 
 
