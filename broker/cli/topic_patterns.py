@@ -47,10 +47,16 @@ def _replaced(arguments: Sequence[str], *, is_filter: bool) -> list[str]:
             continue
         value = value if has_value else rest.pop(0)
         if not _NAME.fullmatch(value):
-            replaced += ["--matching", _LIST_COMMA.sub("|", value.replace(" ", "").strip("\"'"))]
+            replaced += ["--matching", _pattern_of(value)]
         else:
             replaced += ["--matching", re.escape(value)] if is_filter else ["--topic", value]
     return replaced + rest
+
+
+def _pattern_of(value: str) -> str:
+    """In a list of names, too, a dot is only a dot."""
+    items = _LIST_COMMA.split(value.replace(" ", "").strip("\"'"))
+    return "|".join(item.replace(".", r"\.") if _NAME.fullmatch(item) else item for item in items)
 
 
 def matching_topics(client: Client, patterns: Sequence[str], *, internal: bool) -> list[str]:

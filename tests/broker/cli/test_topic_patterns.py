@@ -37,6 +37,8 @@ def millstream(broker, capfd):
         ("--topic @a.*", ["@a-b", "@a.b"]),
         ("--topic=@a.b", ["@a.b"]),
         ("--topic @a-b,@other", ["@a-b", "@other"]),
+        ("--topic @a.b,@other", ["@a.b", "@other"]),
+        ("--topic '@a.b'", ["@a.b"]),
         ("--topic '@[a-z]{4,5}'", ["@other"]),
     ],
 )
