@@ -48,7 +48,7 @@ class Session:
     is_internal: bool = False
     client_port: int = 0
     # Called when the connection has ended. None if nothing depends on it.
-    on_disconnect: dict[Hashable, Callable[[], None]] | None = None
+    on_disconnect: dict[Hashable, Callable[[], object]] | None = None
 
     @property
     def may_use_tokens(self) -> bool:
@@ -56,7 +56,7 @@ class Session:
         end."""
         return self.principal != ANONYMOUS and not self.uses_token
 
-    def when_disconnected(self, key: Hashable, callback: Callable[[], None]) -> None:
+    def when_disconnected(self, key: Hashable, callback: Callable[[], object]) -> None:
         """Call `callback` when the connection has ended. Replaces an earlier callback with the same key."""
         if self.on_disconnect is None:
             self.on_disconnect = {}

@@ -8,9 +8,11 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import msgspec
 
-from millstream.broker.client.mirrors import Command, DescribeMirrors
+from millstream.broker.client.mirrors import ChangeTopics, Command, DescribeMirrors
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
 from millstream.broker.services import Services
@@ -26,15 +28,23 @@ from millstream.protocol.messages.internal import (
 
 async def mirrors(services: Services, context: RequestContext, request: MirrorsRequest) -> MirrorsResponse:
     try:
-        is_question = isinstance(msgspec.json.decode(request.command, type=Command), DescribeMirrors)
+        command: Command = msgspec.json.decode(request.command, type=Command)
     except msgspec.DecodeError as error:
         require(services, context, ALTER_CLUSTER)
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"this node does not know the command: {error}") from None
+    is_question = isinstance(command, DescribeMirrors)
     if not (is_question and is_allowed(services, context, CLUSTER_ACTION)):  # other nodes may have only this permission
         require(services, context, DESCRIBE_CLUSTER if is_question else ALTER_CLUSTER)
     if is_question and not services.metadata.image.mirrors:
         return MirrorsResponse(result=b"[]")
-    return MirrorsResponse(result=await services.mirrors(bytes(request.command)))
+    task = asyncio.current_task()
+    if task is not None and isinstance(command, ChangeTopics) and command.action == "promote":
+        # It can wait for a long time, and cannot be undone. An operator who interrupts it goes on using the source.
+        context.session.when_disconnected(task, task.cancel)
+    try:
+        return MirrorsResponse(result=await services.mirrors(bytes(request.command)))
+    finally:
+        context.session.forget_callback(task)
 
 
 async def mirror_change(

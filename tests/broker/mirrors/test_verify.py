@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import signal
+import subprocess
+import sys
 import time
 
 import pytest
@@ -449,6 +452,28 @@ def test_promotion_changes_nothing_while_a_producer_runs(mirror, other):
 
     assert (code, f"{mirror.name}-0 still gets records at the source" in said) == (1, True)
     assert set(mirror.states().values()) == {"MIRRORING"}
+
+
+def test_interrupted_promotion_changes_nothing(mirror, here, other):
+    interrupted, later = mirror.name, f"{mirror.name}-later"
+    for topic in (interrupted, later):
+        deliver(producer(other.direct), topic, RECORDS[:1])
+    mirror.begin("--from", other.bootstrap)
+    mirror.wait_until_synced()
+    command = [sys.executable, "-m", "millstream", "mirrors", "promote", mirror.name, "--topics", interrupted]
+
+    def interrupt(_, ask):
+        process.send_signal(signal.SIGTERM)
+        process.wait()
+        return ask()
+
+    other.changes[ApiKey.LIST_GROUPS] = interrupt
+    with subprocess.Popen([*command, "-b", here]) as process:
+        assert process.wait() == -signal.SIGTERM
+
+    # This one takes as long, so the node would have finished the first one by then.
+    assert mirror.run("promote", "--topics", later)[0] == 0
+    assert mirror.states() == {f"{interrupted}-0": "MIRRORING", f"{later}-0": "STOPPED"}
 
 
 def write_in_the_past(bootstrap, topic, ages_s):
