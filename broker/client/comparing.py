@@ -18,6 +18,7 @@ from millstream.broker.client.consumer import (
     complete_batches,
     consume,
     fetch_batch,
+    fetch_once,
 )
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
@@ -54,6 +55,14 @@ class Log:
         progress = Progress({self.partition: start}, {self.partition: end}, True, size_bytes)
         for _, records in consume(self.client, progress):
             yield from records
+
+    def has_bytes(self, size_bytes: int) -> bool:
+        """Whether its batches have at least this size, with markers and aborted records. Reads that much."""
+        end = list_offsets(self.client, [self.partition], LATEST)[self.partition].offset
+        progress = Progress({self.partition: self.start()}, {self.partition: end}, is_wanted=lambda _: False)
+        while progress.fetched_bytes < size_bytes and progress.unfinished():
+            list(fetch_once(self.client, progress, [self.partition]))
+        return progress.fetched_bytes >= size_bytes
 
     def record_at(self, offset: int) -> Record | None:
         """None if no committed record has this offset."""

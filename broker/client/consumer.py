@@ -61,6 +61,7 @@ class Progress:
     read_committed: bool = False
     partition_bytes: int = PARTITION_BYTES
     is_wanted: Callable[[BatchHeader], bool] | None = None
+    fetched_bytes: int = 0
 
     def unfinished(self) -> list[TopicPartition]:
         return [one for one, position in self.positions.items() if one not in self.ends or position < self.ends[one]]
@@ -84,6 +85,7 @@ def consume(client: Client, progress: Progress) -> Batches:
 def fetch_once(client: Client, progress: Progress, partitions: list[TopicPartition]) -> Batches:
     """Like `consume`, but sends only one Fetch request to each leader."""
     for partition, data in client.retry(partial(_fetch, client, progress, partitions)):
+        progress.fetched_bytes += len(data.records or b"")
         yield from _records(progress, partition, data)
 
 

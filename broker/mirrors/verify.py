@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 import random
+import sys
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -46,6 +47,8 @@ SAMPLE_OFFSETS = 100
 SPOT_OFFSETS = 20
 # A spot check compares partitions in random order, until all are done or this time is up.
 SPOT_S_MAX = 5.0
+# A sample reads at most so much of a copy to see whether it has reached retention.bytes.
+SAMPLE_BYTES_MAX = 4 * 1024 * 1024
 READS_ALL = "`millstream mirrors verify` without --sample compares everything"
 COMPACTION_LAG = "min.compaction.lag.ms"
 # The kinds with which other modules report what they cannot read.
@@ -196,7 +199,11 @@ class Verifier:
             late_from = self._late.first_aborted(copy.log.partition) if copy.log.partition in self._promoted else None
         produced = ProducedCopies(copy.log)
         match = produced.match if self._is_outgoing else has_same_content
-        comparison = Comparison(source, copy, self._cleanup(one[0]), late_from, match)
+        # Only a copy that lacks the start of a stretch is read for its size.
+        is_cut = any(each.copy.start < copy.start for each in stretches)
+        bytes_max = sys.maxsize if choose is None else SAMPLE_BYTES_MAX
+        cleanup = self._cleanup(one[0], lambda size_bytes: is_cut and copy.log.has_bytes(min(size_bytes, bytes_max)))
+        comparison = Comparison(source, copy, cleanup, late_from, match)
         for why in comparison.of_all(stretches) if choose is None else comparison.of_sample(choose(stretches)):
             self._differs(RECORDS, str(source.log), why)
         if comparison.expired:
@@ -235,14 +242,15 @@ class Verifier:
             why = f"a transaction is open at the source, so nobody can read the offsets from {source.end} on"
             self.report.unchecked.append(Skipped(RECORDS, str(source.log), why))
 
-    def _cleanup(self, topic: str) -> Cleanup:
+    def _cleanup(self, topic: str, copy_has_bytes: Callable[[int], bool]) -> Cleanup:
         theirs, ours = (
             {name: config.value or "" for name, config in side.get(each, {}).items()}
             for side, each in zip(self._configs, (topic, self._settings.copy_name(topic)), strict=True)
         )
         is_compacted = any("compact" in side.get(POLICY, "") for side in (theirs, ours))
         lag = "" if self._settings.excludes_setting(COMPACTION_LAG) else theirs.get(COMPACTION_LAG, "")
-        return Cleanup(is_compacted, _expired_before_ms(theirs, ours), int(lag) if lag.isdecimal() else 0)
+        expired_before_ms = _expired_before_ms(theirs, ours, copy_has_bytes)
+        return Cleanup(is_compacted, expired_before_ms, int(lag) if lag.isdecimal() else 0)
 
     # --- settings and groups ----------------------------------------------------------------------------------------
 
@@ -315,11 +323,16 @@ class Verifier:
         )
 
 
-def _expired_before_ms(theirs: Mapping[str, str], ours: Mapping[str, str]) -> float:
-    """The copy may have deleted older records. The arguments are the settings of source and copy."""
+def _expired_before_ms(
+    theirs: Mapping[str, str], ours: Mapping[str, str], copy_has_bytes: Callable[[int], bool]
+) -> float:
+    """The copy may have deleted older records. `theirs` and `ours` are the settings of source and copy."""
     if "delete" not in theirs.get(POLICY, ""):
         return -math.inf
-    if theirs.get("retention.bytes", "").isdecimal() and theirs["retention.bytes"] == ours.get("retention.bytes"):
+    retention_bytes = theirs.get("retention.bytes", "")
+    is_limited = retention_bytes.isdecimal() and retention_bytes == ours.get("retention.bytes")
+    # Retention leaves at least that much. Only compaction can make it less afterwards.
+    if is_limited and ("compact" in theirs[POLICY] or copy_has_bytes(int(retention_bytes))):
         return math.inf
     retention_ms = theirs.get("retention.ms", "")
     return time.time() * 1000 - int(retention_ms) if retention_ms.isdecimal() else -math.inf

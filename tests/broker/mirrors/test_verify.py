@@ -152,6 +152,20 @@ def test_target_may_delete_expired_records_before_the_source(mirror, here, other
     assert "Apart from that, both sides are equal" in said
 
 
+@pytest.mark.parametrize("sample", [[], ["--sample", "2"]], ids=["all", "sample"])
+def test_target_may_lack_records_for_its_size_only_when_it_is_full(sample, mirror, here, other):
+    create_topic(here, mirror.name, configs={"retention.bytes": "50000"})
+    deliver(producer(here), mirror.name, [{"value": bytes(30_000)}] * 4)
+    mirror.begin("--to", other.bootstrap)
+    mirror.wait_until_synced()
+
+    for first, expected in ((1, (0, "retention has deleted 1 records")), (4, (DIFFERS, "the copy lacks 4 records"))):
+        with connected(other.direct) as client:
+            delete_records(client, {(mirror.name, 0): first})
+        code, said = mirror.run("verify", *sample)
+        assert code == expected[0] and expected[1] in said, said
+
+
 @pytest.mark.parametrize("policy", ["delete", "compact,delete"])
 def test_source_that_begins_between_two_entries_of_the_table(policy, mirror, here, other):
     create_topic(here, mirror.name, configs={"cleanup.policy": policy})
