@@ -221,6 +221,7 @@ def test_schemas_are_registered_and_one_that_the_registry_refuses_stops_the_star
 
         cluster.stop()
         (tmp_path / "order.avsc").write_text(SCHEMA.replace('"int"', '"boolean"'))
+        (tmp_path / "orders.jsonl").write_text('{"id": true}\n')
 
         with pytest.raises(millstream.ClusterError, match="line 2: the registry refuses orders-value"):
             cluster.start()
