@@ -6,6 +6,7 @@ applies the same rules with the node's configuration.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
@@ -28,6 +29,8 @@ from millstream.broker.setup.topics import check_collisions
 from millstream.broker.text import count_text
 from millstream.protocol import KafkaError
 
+logger = logging.getLogger(__name__)
+
 
 @dataclass(frozen=True, slots=True)
 class StartSetup:
@@ -43,7 +46,7 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
     `metadata` is that of the cluster, or None if only other nodes know it. They may have changed the limits of
     settings. `brokers_max` is None if any number of brokers can join."""
     of_file = read_setup(config.setup_file) if config.setup_file else Setup()
-    of_variable = topics_from_variable(config.create_topics)
+    of_variable = _with_possible_replicas(topics_from_variable(config.create_topics), brokers_max)
     setup = of_variable | of_file
     in_force = None
     if metadata is not None:
@@ -65,6 +68,16 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
         else:
             _check_records(replace(topic, partitions=None), None, subjects)
     return StartSetup(of_file, of_variable)
+
+
+def _with_possible_replicas(setup: Setup, brokers_max: int | None) -> Setup:
+    """Compose files with KAFKA_CREATE_TOPICS often come from larger clusters. A single node starts with them, too."""
+    topics = dict(setup.topics)
+    for name, topic in setup.topics.items():
+        if brokers_max is not None and topic.replicas and topic.replicas.number > brokers_max:
+            logger.warning("%s: the topic gets %s", topic.place, count_text(brokers_max, "replica"))
+            topics[name] = replace(topic, replicas=replace(topic.replicas, number=brokers_max))
+    return replace(setup, topics=topics)
 
 
 def _check_features(setup: Setup, config: BrokerConfig) -> None:

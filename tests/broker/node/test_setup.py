@@ -138,9 +138,10 @@ def test_variable_creates_topics_but_changes_none(file, tmp_path):
         assert partition_counts(broker.bootstrap) == {"orders": 3, "state": 1, "both": 2}
         assert confluent.delivery_error(confluent.producer(broker.bootstrap), "state", value=b"without a key")
 
-        broker.environment["KAFKA_CREATE_TOPICS"] = "orders:9:1,new:2:1"
+        broker.environment["KAFKA_CREATE_TOPICS"] = "orders:9:1,new:2:3"
         broker.restart()
 
+        assert "KAFKA_CREATE_TOPICS, new:2:3: the topic gets 1 replica" in broker.log_text()
         assert partition_counts(broker.bootstrap) == {"orders": 3, "state": 1, "both": 2, "new": 2}
 
 
