@@ -2,24 +2,21 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
 from millstream.broker.admin.console.condition import Condition, Selector
+from millstream.broker.client.consumer import AbortedRecords
 from millstream.broker.schemas.value_decoding import Schemas
 from millstream.broker.schemas.value_framing import SchemaName, schema_names
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction
 from millstream.protocol.records import (
     RECORD_BATCH_HEADER_SIZE,
-    BatchHeader,
     Compression,
-    ControlType,
     Record,
     read_batch_header,
-    read_control_type,
     read_records,
 )
 
@@ -87,23 +84,24 @@ def find_records(
     data = fetched.data
     part = Part(end, first, len(data))
     select = None if selection.condition is None else selection.condition.selector(selection.schemas)
-    transactions = _Transactions(fetched.aborted)
+    aborted = AbortedRecords(fetched.aborted or ())
     position = 0
     while position + RECORD_BATCH_HEADER_SIZE <= len(data) and part.next_offset < end:
         header = read_batch_header(data, position)
         if position + header.size_bytes > len(data) or (count_max is not None and len(part.found) >= count_max):
             break
         part.base_offset = min(part.base_offset, header.base_offset)
-        if header.is_control:
-            transactions.end(header, read_control_type(data, position, header))
-        else:
+        transaction = Transaction.ABORTED if aborted.contain(data, position, header) else None
+        if header.is_transactional and fetched.aborted is None:
+            transaction = Transaction.OPEN
+        if not header.is_control:
             try:
                 batch = read_records(data, position, header, decompressed_bytes_max=BATCH_BYTES_MAX)
             except KafkaError as error:
                 part.notes.append(f"the batch at offset {header.base_offset} cannot be read: {error}.")
             else:
                 records = [record for record in batch if first <= record.offset < end]
-                _add(part, partition, records, transactions.state(header), selection, select)
+                _add(part, partition, records, transaction, selection, select)
                 if header.compression is not Compression.NONE:
                     part.size_bytes += sum([len(record.value or b"") for record in batch])
         part.next_offset = max(first, header.next_offset)
@@ -134,25 +132,3 @@ def _add(
     if select is not None:
         records = select(records)
     part.found += [FoundRecord(partition, record, transaction) for record in records]
-
-
-class _Transactions:
-    """Tells which batches of a response belong to aborted transactions, as consumers do."""
-
-    def __init__(self, aborted: Sequence[AbortedTransaction] | None) -> None:
-        self._upcoming = None if aborted is None else deque(sorted(aborted, key=lambda each: each.first_offset))
-        self._aborting: set[int] = set()
-
-    def state(self, header: BatchHeader) -> Transaction | None:
-        if not header.is_transactional:
-            return None
-        if self._upcoming is None:
-            return Transaction.OPEN
-        while self._upcoming and self._upcoming[0].first_offset <= header.last_offset:
-            self._aborting.add(self._upcoming.popleft().producer_id)
-        return Transaction.ABORTED if header.producer_id in self._aborting else None
-
-    def end(self, marker: BatchHeader, kind: ControlType) -> None:
-        """The transaction of this producer has ended. Its next one may be committed."""
-        if kind is ControlType.ABORT:
-            self._aborting.discard(marker.producer_id)

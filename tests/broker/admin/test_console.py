@@ -494,6 +494,28 @@ def test_pages_load_nothing_from_elsewhere(console: ConsoleClient) -> None:
             assert "http:" not in console.page(address).replace("http://www.w3.org/2000/svg", "")
 
 
+def test_committed_message_is_not_marked_when_the_page_begins_at_an_abort_marker(
+    cluster: millstream.Cluster, console: ConsoleClient
+) -> None:
+    cluster.create_topic("retried", partitions=1)
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "retried"})
+    producer.init_transactions(TIMEOUT_S)
+    for value, end in (("aborted", producer.abort_transaction), ("committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce("retried", value=value)
+        assert producer.flush(TIMEOUT_S) == 0
+        end(TIMEOUT_S)
+    # It begins when the markers of the former transaction are written.
+    producer.begin_transaction()
+    producer.produce("retried", value="open")
+    assert producer.flush(TIMEOUT_S) == 0
+
+    [message] = console.view("/topics/retried?partition=0&offset=1&count=1")["messages"]
+
+    producer.abort_transaction(TIMEOUT_S)
+    assert (message["value"]["text"], message["transaction"]) == ("committed", None)
+
+
 def test_messages_of_open_and_aborted_transactions_are_marked(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
