@@ -49,7 +49,7 @@ NOT_PLAIN = -1
 
 @dataclass(slots=True)
 class AppendResult:
-    """`log_append_time_ms` is -1 for CreateTime."""
+    """The offsets and timestamps of appended batches. `log_append_time_ms` is -1 for CreateTime."""
 
     base_offset: int
     last_offset: int
@@ -142,7 +142,7 @@ class LogAppender:
         self._reset_segment_limits()
 
     def continue_at(self, offset: int) -> None:
-        """The log was truncated and now ends at `offset`."""
+        """Set all end offsets to `offset`, after the log was truncated there."""
         self.log_end_offset = self.written_end_offset = self.journalled_end_offset = offset
         self._reset_segment_limits()
 
@@ -159,7 +159,7 @@ class LogAppender:
         The batch is `data[start:end]`. Returns the base offset, or `NOT_PLAIN` without side effects if the caller must
         use `append_as_leader`.
 
-        Hot: runs for almost every produced batch."""
+        Hot path: runs for almost every produced batch."""
         size = end - start
         if (
             size > self._segment_bytes_left
@@ -213,7 +213,7 @@ class LogAppender:
         Raises KafkaError if the batch is invalid, BatchTooLarge if it must be validated on a worker thread, and
         StorageError if the disk fails.
 
-        Hot: runs for all produced batches that `append_plain` refuses. So it unpacks the header once."""
+        Hot path: runs for all produced batches that `append_plain` refuses. So it unpacks the header once."""
         if self.failure or self._write_error is not None:
             raise self._append_error()
         batch, header, log_append_time_ms = validated or validate(records, self._config, origin, now_ms)
@@ -262,7 +262,7 @@ class LogAppender:
         Offsets may have gaps, because the leader's log may be compacted. If an offset is below the log end offset,
         raises CORRUPT_MESSAGE. Batches before an invalid one are kept.
 
-        Hot: runs for every replicated batch, so it unpacks each header once. Consecutive batches are kept as one
+        Hot path: runs for every replicated batch, so it unpacks each header once. Consecutive batches are kept as one
         buffer."""
         if self.failure or self._write_error is not None:
             raise self._append_error()
@@ -335,7 +335,9 @@ class LogAppender:
             raise
 
     def _check_producer(self, batch: Buffer, header: BatchHeader, origin: AppendOrigin) -> ProducedBatch | None:
-        """Returns the earlier batch if this one is a duplicate. Raises KafkaError as described in producer_state.py."""
+        """Check a batch against the state of its producer.
+
+        Returns the earlier batch if this one is a duplicate. Raises KafkaError as described in producer_state.py."""
         if header.is_control:
             marker = read_end_transaction_marker(batch, 0, header)
             self._log.producer_states.check_marker(header, marker.coordinator_epoch)
@@ -445,7 +447,7 @@ class LogAppender:
             self.roll_timestamp = _roll_timestamp(str(self._log), active, pending, config, next_timestamp)
 
     def _reset_segment_limits(self) -> None:
-        """The active segment or the config changed. The next append calculates the limits again.
+        """Make the next append calculate the limits again, because the active segment or the config changed.
 
         By Kafka's rules, a segment is full in these cases:
 
@@ -476,7 +478,9 @@ class LogAppender:
 
 
 def _bytes_left(active: Segment, pending: Sequence[IndexedBatch], config: LogConfig) -> int:
-    """`pending` are batches that will be written to the active segment."""
+    """Returns how many more bytes fit into the active segment.
+
+    `pending` are batches that will be written to the active segment."""
     return max(0, config.segment_bytes - active.size_bytes - sum([size for _, size, _ in pending]))
 
 

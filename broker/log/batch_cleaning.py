@@ -73,7 +73,9 @@ class CleaningRules:
 
     @property
     def new_horizon_ms(self) -> int | None:
-        """None if `delete.retention.ms` is so long that a timestamp cannot hold its end."""
+        """The delete horizon for tombstones and markers that have none yet.
+
+        None if `delete.retention.ms` is so long that a timestamp cannot hold its end."""
         horizon_ms = self.now_ms + self.delete_retention_ms
         return horizon_ms if horizon_ms < LONG_MAX else None
 
@@ -87,7 +89,8 @@ def clean_batch(
 ) -> bytes | memoryview | None:
     """Returns the cleaned batch, `batch` itself if nothing changes, or None if the batch is dropped."""
     if not header.record_count:
-        # An earlier compaction removed the records. The same two reasons decide whether the batch is still needed.
+        # An earlier compaction removed the records. The empty batch stays if it is the last one of its producer or of
+        # its new segment.
         return batch if _is_needed(header, rules) else None
     if header.is_control:
         return _clean_marker(batch, header, rules, transactions)
@@ -179,7 +182,7 @@ class CleanedTransactions:
         return False
 
     def keep_marker(self, header: BatchHeader) -> None:
-        """This control batch stays. If it aborts a transaction, the index entry stays, too."""
+        """Record that this control batch is kept. If it aborts a transaction, the index entry is kept, too."""
         entry = self._aborted_at(header)
         if entry is not None and entry.last_offset == header.last_offset:
             self._still_indexed.append(entry)

@@ -108,7 +108,8 @@ class Checkpoint:
             if self.sync_root or any(work.changes.new_files for work in self.work):
                 disk.sync_directory(self._files.directory)
             if failure := self._files.sync_failure:
-                # The system reports a failed sync only once. So these may have succeeded without the lost records.
+                # The system reports a failed sync only once. So the syncs of this checkpoint may have succeeded without
+                # the lost records.
                 raise SyncFailed(f"{failure}; only the journal has all records")
             self._publish(disk)
         except StorageError as error:
@@ -177,7 +178,7 @@ class Checkpoints:
         directories: PartitionDirectories,
         is_current: Callable[[PartitionLog], bool],
     ) -> None:
-        """`is_current`: whether the log was not closed or replaced."""
+        """`is_current` returns whether a log is still in use: neither closed nor replaced."""
         self._disk = disk
         self._files = files
         self._directories = directories
@@ -232,7 +233,7 @@ class Checkpoints:
         )
 
     def _failed(self, checkpoint: Checkpoint, error: StorageError) -> None:
-        """Runs on the checkpoint's thread."""
+        """Record the failure of a checkpoint, for the next `begin`. Runs on the checkpoint's thread."""
         if isinstance(error, SyncFailed):
             self._files.sync_failed(error)
             self._sync_failure = f"{error}; a failed sync cannot be repeated: restart this node to recover"

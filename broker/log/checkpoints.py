@@ -26,18 +26,19 @@ logger = logging.getLogger(__name__)
 RECOVERY_POINTS = "recovery-point-offset-checkpoint"
 LOG_START_OFFSETS = "log-start-offset-checkpoint"
 CLEANER_OFFSETS = "cleaner-offset-checkpoint"
-# Not a file of Kafka. It has the offset below which a log is known to have no producer state. A log without idempotent
-# producers then needs neither snapshot files nor a scan.
+# This file has the offset below which a log is known to have no producer state. A log without idempotent producers then
+# needs neither snapshot files nor a scan. Kafka has no such file.
 EMPTY_PRODUCER_STATES = "empty-producer-state-checkpoint"
-# Not a file of Kafka. It has bytes instead of offsets; see `ClosedSizes`.
+# This file has the size of each log at a clean shutdown, in bytes; see `ClosedSizes`. Kafka has no such file.
 CLOSED_SIZES = "closed-size-checkpoint"
-# Not a file of Kafka. It has the creation id of each directory; see partition_directory.py.
+# This file has the creation id of each directory; see partition_directory.py. Kafka has no such file.
 CREATION_IDS = "creation-id-checkpoint"
 
-# `node/storage.py` writes both. They say how the last run ended.
-# With flush=os and flush=interval: acknowledged records may be in the segments, but not in the journal.
+# The next two files say how the last run ended; `node/storage.py` writes both. The first exists with flush=os and
+# flush=interval: acknowledged records may be in the segments, but not in the journal.
 BOOT_ID = "boot-id"
-# The system was restarted after such a run.
+# This file exists if acknowledged records may be missing, for example because the operating system was restarted after
+# a run with flush=os or flush=interval.
 MAY_LACK_RECORDS = "may-lack-records"
 
 FORMAT_VERSION = 0
@@ -63,15 +64,18 @@ def read_checkpoint(disk: Disk, path: str) -> dict[TopicPartition, int]:
 
 
 def write_by_topic_id(disk: Disk, path: str, values: Mapping[TopicIdPartition, int]) -> None:
-    """A file with topic ids (hex) instead of names. A topic that is created again does not get the values of its
-    predecessor."""
+    """Write a checkpoint file with topic ids (hex) instead of names.
+
+    A topic that is created again does not get the values of its predecessor."""
     write_checkpoint(
         disk, path, {(topic_id.hex(), partition): value for (topic_id, partition), value in values.items()}
     )
 
 
 def read_by_topic_id(disk: Disk, path: str) -> dict[TopicIdPartition, int]:
-    """Raises CorruptionError if the file is damaged, or has names."""
+    """Returns the values in a file of `write_by_topic_id`.
+
+    Raises CorruptionError if the file is damaged, or has names."""
     values = read_checkpoint(disk, path)
     try:
         return {(bytes.fromhex(topic_id), partition): value for (topic_id, partition), value in values.items()}
@@ -80,7 +84,9 @@ def read_by_topic_id(disk: Disk, path: str) -> dict[TopicIdPartition, int]:
 
 
 def decode_checkpoint(data: bytes, path: str) -> dict[TopicPartition, int]:
-    """Raises CorruptionError if `data` is not a checkpoint file."""
+    """Returns the offsets in the contents of a checkpoint file.
+
+    Raises CorruptionError if `data` is not a checkpoint file."""
     try:
         lines = data.decode().splitlines()
         version, count = int(lines[0]), int(lines[1])
@@ -112,7 +118,7 @@ class ClosedSizes:
             logger.warning("%s; the end of every log is verified instead", error)
 
     def get(self, key: TopicPartition) -> int | None:
-        """Returns None if the size is not known."""
+        """Returns the size of a log at the last clean shutdown, or None if it is not known."""
         return self._bytes.get(key)
 
     def forget(self, key: TopicPartition) -> None:
@@ -144,10 +150,11 @@ class CheckpointFiles:
         self.cleaned_until: dict[TopicPartition, int] = {}
         # For each partition: the creation id of the directory that the other offsets and the journal describe.
         self.creation_ids: dict[TopicIdPartition, int] = {}
-        # Changes since the last checkpoint began. The journal may not have their entries yet, and describe the former
-        # directories. UNKNOWN_CREATION: the directory was removed.
+        # Creation ids that changed since the last checkpoint began. The journal may not have their entries yet, and
+        # describe the former directories. UNKNOWN_CREATION: the directory was removed.
         self._changed_creation_ids: dict[TopicIdPartition, int] = {}
-        # Earlier changes, which the checkpoint in progress will write. Until then, the journal may lack them, too.
+        # Creation ids that changed before the checkpoint in progress began, which will write them. Until then, the
+        # journal may lack them, too.
         self._begun_creation_ids: dict[TopicIdPartition, int] = {}
         self._written_creation_ids: dict[TopicIdPartition, int] = {}
         # The first failure of a sync, after which the segments may lack records. It stays until a restart.
@@ -168,7 +175,9 @@ class CheckpointFiles:
         ]
 
     def sync_failed(self, error: BaseException) -> None:
-        """Can be called from any thread. It logs the cause, because nobody waits for some of these threads."""
+        """Record and log the first failed sync of a segment.
+
+        Can be called from any thread. The cause is logged here, because nobody waits for some of these threads."""
         if not self.sync_failure:
             self.sync_failure = str(error) or type(error).__name__
             logger.error("a sync of the segments has failed: %s", self.sync_failure)
@@ -188,7 +197,8 @@ class CheckpointFiles:
     def write(self, disk: Disk) -> None:
         """Write all files. The caller holds the lock."""
         self._unwritten = True
-        # First: the journal may only be trimmed when it is known which directory the rest of it belongs to.
+        # Creation ids come first: the journal may only be trimmed when it is known which directory the rest of it
+        # belongs to.
         self._write_creation_ids(disk)
         for name, offsets in self._files():
             # Most nodes have no compacted topics. A file without entries is not created.
@@ -203,9 +213,9 @@ class CheckpointFiles:
             self._written_creation_ids = dict(self.creation_ids)
 
     def name_directories(self, disk: Disk, keys: Iterable[TopicIdPartition]) -> None:
-        """Durably name the directories of these partitions before the next checkpoint. Raises StorageError.
+        """Durably write the creation ids of these partitions, without waiting for a checkpoint. Raises StorageError.
 
-        The journal must name them already, if there is one."""
+        The journal must have these ids already, if there is one."""
         with self.lock:
             for key in keys:
                 creation_id = self._begun_creation_ids.pop(key, None)
@@ -213,13 +223,17 @@ class CheckpointFiles:
             self._write_creation_ids(disk)
 
     def checkpoint_began(self) -> None:
-        """The journal will have all entries until now before this checkpoint calls `journal_caught_up`."""
+        """Assign the creation ids that have changed so far to the checkpoint that begins.
+
+        The journal will have all entries until now before this checkpoint calls `journal_caught_up`."""
         with self.lock:
             self._begun_creation_ids |= self._changed_creation_ids
             self._changed_creation_ids.clear()
 
     def journal_caught_up(self) -> None:
-        """The journal has all entries until the begin of this checkpoint. The caller holds the lock."""
+        """Adopt the creation ids that changed before this checkpoint began, now that the journal has their entries.
+
+        The caller holds the lock."""
         for key, creation_id in self._begun_creation_ids.items():
             self._apply_creation_id(key, creation_id)
         self._begun_creation_ids.clear()
@@ -244,7 +258,9 @@ class CheckpointFiles:
             self._forget(key)
 
     def set_creation(self, key: TopicIdPartition, creation_id: int) -> None:
-        """From the next checkpoint on, the files and the journal describe this directory."""
+        """Set the creation id of a partition's directory.
+
+        From the next checkpoint on, the files and the journal describe this directory."""
         with self.lock:
             self._changed_creation_ids[key] = creation_id
 
@@ -284,10 +300,10 @@ class CheckpointFiles:
             self._lower(disk, LOG_START_OFFSETS, self.log_starts, key, log_start)
 
     def restarted(self, disk: Disk, log: RecoverableLog) -> None:
-        """Record where a log starts that has deleted all its records. Durable when this returns.
+        """Durably record the new start offset of a log that has deleted all its records.
 
-        Otherwise a start after a crash would take the records before it for lost. With `flush=os`, the journal does not
-        tell."""
+        Without it, a start after a crash would consider the earlier records lost. With `flush=os`, the journal does not
+        have this information."""
         key = (log.topic, log.partition)
         with self.lock:
             if not log.is_closed and self.log_starts.get(key, 0) < log.log_start_offset:

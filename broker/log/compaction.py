@@ -75,7 +75,9 @@ class Cleanable:
 def cleanable(
     log: PartitionLog, first_dirty_offset: int, now_ms: int, high_watermark: int, synced_end_offset: int
 ) -> Cleanable:
-    """`first_dirty_offset` is the end of the last compaction. Segments after `synced_end_offset` cannot be cleaned."""
+    """Returns how much of `log` could be compacted now.
+
+    `first_dirty_offset` is the end of the last compaction. Segments after `synced_end_offset` cannot be cleaned."""
     first_dirty_offset = max(first_dirty_offset, log.segments[0].base_offset)
     limit = min(high_watermark, synced_end_offset, log.active.base_offset)
     unstable = log.producer_states.first_unstable_offset(high_watermark)
@@ -212,7 +214,7 @@ class Compaction:
     ) -> int:
         """Map the tombstones that may be removed from the clean part of `segment`. Returns where this part ends.
 
-        They get half of the memory. The others stay until a later compaction."""
+        Such tombstones get half of the memory. The others stay until a later compaction."""
         offsets = rules.offsets
         for position, header in scan_headers(disk, segment.log_path, 0, segment.size_bytes):
             if header.next_offset > self._first_dirty_offset:

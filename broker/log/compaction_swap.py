@@ -70,7 +70,9 @@ def remove_cleaned(disk: Disk, segment: Segment) -> None:
 
 @contextmanager
 def swapping_all(disk: Disk, directory: str) -> Iterator[None]:
-    """The block swaps all `.cleaned` files, which must be durable. If it fails, the next start does the rest."""
+    """Make the swaps in the `with` block one unit. If the block fails, the next start does the rest.
+
+    The block must swap all `.cleaned` files, which must be durable."""
     disk.write_new(f"{directory}/{REPLACE_ALL_FILE}", [])
     disk.sync_directory(directory)
     yield

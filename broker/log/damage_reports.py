@@ -24,7 +24,7 @@ class DamagedLog(Protocol):
 
 
 def report_failed_read(log: DamagedLog, offset: int, error: StorageError) -> KafkaError:
-    """Returns the error for the client."""
+    """Log a failed read, and have the segment checked if it may be damaged. Returns the error for the client."""
     is_damaged = isinstance(error, CorruptionError)
     if not isinstance(error, KnownDamage):
         logger.error("cannot read %s at offset %d: %s", log, offset, error)
@@ -35,7 +35,7 @@ def report_failed_read(log: DamagedLog, offset: int, error: StorageError) -> Kaf
 
 
 def report_damage(log: DamagedLog, segment: Segment, damage: Sequence[Damage]) -> None:
-    """A check of `segment` has found this damage, or none."""
+    """Log and record the result of a check of `segment`. `damage` is empty if it is intact."""
     if tuple(damage) == segment.damage:
         return
     if damage:

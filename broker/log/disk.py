@@ -38,8 +38,9 @@ R = TypeVar("R")
 def _reports(
     action: str,
 ) -> Callable[[Callable[Concatenate[D, str, P], R]], Callable[Concatenate[D, str, P], R]]:
-    """Translate the OSError of a method whose first argument is a path. The hottest methods do it themselves, which
-    saves a call."""
+    """Translate the OSError of a method whose first argument is a path.
+
+    Methods on the hot path do it themselves, which saves a call."""
 
     def decorate(method: Callable[Concatenate[D, str, P], R]) -> Callable[Concatenate[D, str, P], R]:
         @wraps(method)
@@ -90,7 +91,8 @@ class Disk:
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
         self.filesystem = filesystem
-        # While it is in use, no segment grows, except those of internal topics.
+        # Disk space that is set aside for a full disk. While it is in use, no segment grows, except those of internal
+        # topics.
         self.reserve = _NO_RESERVE
         self._limit = open_files_max
         self._files: OrderedDict[str, File] = OrderedDict()
@@ -435,7 +437,9 @@ class LogDisk(Disk):
 
 
 def _has_records_of_clients(path: str) -> bool:
-    """Groups need the internal topics for reading."""
+    """Whether `path` is a segment of a topic that is not internal.
+
+    Internal topics may grow on a full disk, because groups need them for reading."""
     return path.endswith(".log") and not parent_of(path).rpartition("/")[2].startswith("__")
 
 

@@ -217,7 +217,7 @@ def _partition_metadata(data: Buffer, _: int) -> Iterator[Item]:
     except CorruptionError as error:
         yield from _unreadable_lines(data, error)
         return
-    # Also in hexadecimal, as in journal entries and names of deleted directories.
+    # Show the topic id in hexadecimal too, as in journal entries and names of deleted directories.
     yield from _lines(data)
     yield {"topic_id": topic_id.hex()}
 

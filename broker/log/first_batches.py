@@ -25,7 +25,7 @@ from __future__ import annotations
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader
 
-# Producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
+# Limit of the producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
 PRODUCERS_MAX = 10_000
 
 
@@ -57,7 +57,9 @@ class FirstBatches:
         )
 
     def refused(self, header: BatchHeader) -> None:
-        """A batch of an unknown producer was not appended, for any reason. Its later batches must wait for it."""
+        """Record that a batch of an unknown producer was not appended, for any reason.
+
+        Its later batches must wait for it."""
         sequence, sequences = header.base_sequence, self._sequences_of(header)
         lowest = min(sequences.start, sequence) if sequences else sequence
         if header.producer_id not in self._refused and len(self._refused) >= PRODUCERS_MAX:
@@ -70,7 +72,9 @@ class FirstBatches:
             self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
 
     def clear(self) -> None:
-        """This replica becomes the leader. It does not know what other brokers have refused."""
+        """Forget all refusals when this replica becomes the leader.
+
+        It does not know what other brokers have refused."""
         self._refused.clear()
         self._forgotten_id_max = -1
 

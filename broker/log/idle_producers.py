@@ -22,15 +22,15 @@ from millstream.broker.log.producer_snapshot_format import EncodedProducers
 
 logger = logging.getLogger(__name__)
 
-# Idle producers of all partitions of a node. A client can use a new producer id for each record. Kafka only has the
-# limit by time.
+# Limit of the idle producers of all partitions of a node. A client can use a new producer id for each record. Kafka
+# only has the limit by time.
 PRODUCERS_MAX = 1_000_000
 INDEXES = 64
 BLOCKS_PER_STEP = 100
 
 
 class Expiration(NamedTuple):
-    """A producer has expired if both its last timestamp and its last offset are below these.
+    """The limits for expiry: a producer has expired if both its last timestamp and its last offset are below them.
 
     Clients choose the timestamps, for example when they copy old records. So a timestamp alone proves nothing."""
 
@@ -47,21 +47,24 @@ class _Block:
     def __init__(self, producers: EncodedProducers) -> None:
         self.producers = producers
         last_offsets, last_timestamps = producers.last_writes()
-        # Each is a timestamp and an offset.
+        # The lowest and the highest (last timestamp, last offset) of the producers in this block.
         self.oldest = min(last_timestamps), min(last_offsets)
         self.newest = max(last_timestamps), max(last_offsets)
 
 
 class IdleProducers:
-    """`take` returns a producer that writes again. `on_forgotten` gets the largest id of those removed together."""
+    """The idle producers of one partition.
+
+    `take` returns a producer that writes again. `on_forgotten` gets the largest id of the producers that are removed
+    together."""
 
     __slots__ = ("__weakref__", "_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
 
     def __init__(self, on_forgotten: Callable[[int], None]) -> None:
         self._on_forgotten = on_forgotten
-        # Those that became idle first come first.
+        # An ordered set of blocks, in the order in which their producers became idle.
         self._blocks: dict[_Block, None] = {}
-        # Many dictionaries, because a large one stops the event loop whenever it grows.
+        # The block of each producer id, in many dictionaries: a large one stops the event loop whenever it grows.
         self._block_of: defaultdict[int, dict[int, _Block]] = defaultdict(dict)
         self._count = 0
         self._limit: ProducerLimit | None = None
@@ -103,7 +106,7 @@ class IdleProducers:
         return entry
 
     def expire(self, expiration: Expiration) -> Steps[int]:
-        """Returns how many producers were removed."""
+        """Remove expired producers. Returns their number."""
         removed = 0
         for count, block in enumerate(list(self._blocks), start=1):
             if block in self._blocks:
@@ -152,8 +155,8 @@ class ProducerLimit:
         self._reported = 0
         self._producers_max = producers_max
         self._numbers = itertools.count()
-        # Weak references, because a log loads its producers again after a truncation. In order, so that tests are
-        # deterministic.
+        # The idle producers of each partition. The references are weak, because a log loads its producers again after a
+        # truncation. They are ordered, so that tests are deterministic.
         self._members: WeakValueDictionary[int, IdleProducers] = WeakValueDictionary()
 
     def count(self, changed: IdleProducers) -> None:

@@ -55,7 +55,7 @@ NO_FILE = -1
 
 
 class IndexFile:
-    """Entries of `entry.size` bytes. If `path` does not exist, the index has no entries."""
+    """An index file with entries of `entry.size` bytes. If `path` does not exist, the index has no entries."""
 
     __slots__ = ("_entries", "_flushed", "_path_size", "base_offset", "disk", "entry", "path")
 
@@ -69,7 +69,7 @@ class IndexFile:
         self._path_size: int | None = None  # size of a sealed index, read when first needed
 
     def expect_no_file(self) -> None:
-        """The segment is new, so its index cannot have a file yet. Saves the check."""
+        """Mark the index as empty, which saves a check: the index of a new segment cannot have a file yet."""
         self._path_size = 0
 
     def load(self) -> bytearray:
@@ -277,7 +277,7 @@ def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
 
 
 def decode_aborted(entries: bytes) -> list[AbortedTransaction]:
-    """`entries` must be whole."""
+    """Decode entries of a transaction index. `entries` must not end with a partial one."""
     return [AbortedTransaction(*row[1:]) for row in TRANSACTION_ENTRY.iter_unpack(entries)]
 
 
@@ -305,7 +305,7 @@ class TransactionIndex:
         return decode_aborted(data[:whole])
 
     def append(self, entry: AbortedTransaction) -> None:
-        """Raises StorageError."""
+        """Add an entry, in the file and in memory. Raises StorageError."""
         entries = self.entries()
         try:
             self.disk.append(self.path, [encode_aborted([entry])])
@@ -332,5 +332,5 @@ class TransactionIndex:
         return True
 
     def forget(self) -> None:
-        """The file may have changed, so read it again."""
+        """Drop the cached entries, because the file may have changed."""
         self._entries = None

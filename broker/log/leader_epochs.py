@@ -125,7 +125,7 @@ class LeaderEpochs:
 def load_leader_epochs(disk: Disk, directory: str, segments: Iterable[Segment], end_offset: int) -> LeaderEpochs:
     """Read the file of a log. If it is damaged or missing, restore the epochs of the batches before `end_offset`.
 
-    Without them, replicas could not find out where their logs diverge."""
+    Without the epochs, replicas could not find out where their logs diverge."""
     path = f"{directory}/{FILE_NAME}"
     data = disk.read_if_exists(path)
     if data is not None:

@@ -41,10 +41,10 @@ class LogCleaner:
         self._uncleanable: set[PartitionLog] = set()
         # When the last compaction of a log failed, if it will be repeated.
         self._failed_ms: dict[PartitionLog, int] = {}
-        # Up to where a log was to be compacted, if the memory was used up before.
+        # For logs whose compaction ran out of memory: the offset up to which it was planned.
         self._unfinished: dict[PartitionLog, int] = {}
         self._running: Compaction | None = None
-        # The log whose segments a repair replaces. It uses the same file names as a compaction.
+        # The log whose segments a repair replaces. A repair uses the same file names as a compaction.
         self.repairing: PartitionLog | None = None
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
@@ -92,12 +92,14 @@ class LogCleaner:
         return offset if offset <= log.log_end_offset else 0  # the directory was put back from an older copy
 
     def start_over(self, log: PartitionLog) -> None:
-        """All of the log counts as not compacted, also after a crash. Raises StorageError."""
+        """Durably mark the whole log as not compacted. Raises StorageError."""
         self._logs.files.forget_cleaned(self._logs.disk, log)
 
     def begin(self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool) -> Compaction:
-        """`expiry_ms`: the time by which tombstones expire, see `ExpiryClock`. `is_replicated`: whether all replicas
-        are in sync."""
+        """Begin the compaction of the log that `choose` returned.
+
+        `expiry_ms`: the time by which tombstones expire, see `ExpiryClock`. `is_replicated`: whether all replicas are
+        in sync."""
         self._running = Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated)
         return self._running
 
@@ -109,7 +111,7 @@ class LogCleaner:
             report_damage(log, error.segment, error.damage)
             return
         if log.segments.damaged:
-            return  # a check has found it in the meantime
+            return  # a check has found damage in the meantime
         if isinstance(error, (CorruptionError, SyncFailed)):
             self._give_up(log, error)
             return

@@ -81,12 +81,12 @@ class LogConfig:
 
     @cached_property
     def is_copied(self) -> bool:
-        """Whether new segments go to the object store, if there is one (KIP-405)."""
+        """Whether new segments are uploaded as remote segments, if there is an object store (KIP-405)."""
         return self.remote_storage_enable and not self.remote_log_copy_disable and not self.compact
 
     @cached_property
     def effective_local_retention_ms(self) -> int:
-        """How long copied records stay on this disk. -1: no limit."""
+        """How long records stay on this disk if remote segments have them. -1: no limit."""
         return self.retention_ms if self.local_retention_ms == AS_TOTAL else self.local_retention_ms
 
     @cached_property

@@ -60,7 +60,9 @@ _KAFKAS_DEFAULTS = LogConfig()
 
 
 class LogManager:
-    """`logs` are by (topic id, partition). To start, call `load_all`, then `replay`, even if the journal is empty."""
+    """All logs of a node. `logs` are by (topic id, partition).
+
+    To start, call `load_all`, then `replay`, even if the journal is empty."""
 
     def __init__(
         self,
@@ -75,8 +77,8 @@ class LogManager:
     ) -> None:
         """`opens_later`: logs that could not be opened at the start may be opened while the node is running.
 
-        It must be False if appends are not written to the journal: a later replay would apply old entries over newer
-        records. `new_creation_id` returns random numbers above 0, see partition_directory.py."""
+        `opens_later` must be False if appends are not written to the journal: a later replay would apply old entries
+        over newer records. `new_creation_id` returns random numbers above 0, see partition_directory.py."""
         self.new_creation_id = new_creation_id
         self.disk = Disk(filesystem, open_files_max)
         self.data_directory = data_directory
@@ -95,9 +97,9 @@ class LogManager:
         self.offline: Mapping[TopicPartition, str] = self._opening.offline
         # Partitions that have records in the journal, but no log: it was deleted or lost.
         self.journalled_without_log = self._opening.journalled_without_log
-        # Partitions whose directory was put back: high watermarks of the last run do not apply to it.
+        # Partitions whose former directory was put back (see replay.py): the last run's high watermarks do not apply.
         self.put_back: Container[TopicIdPartition] = self._opening.put_back
-        # Such a partition may have had another directory meanwhile. These are the log end offsets there.
+        # For partitions that were put back: the log end offset in the directory that was used meanwhile, if any.
         self.replaced_ends: Mapping[TopicIdPartition, int] = self._opening.replaced_ends
         self._by_name: dict[TopicPartition, PartitionLog] = {}
         # What the start found: whether the last shutdown was clean, and whether there was any partition.
@@ -113,7 +115,9 @@ class LogManager:
     # --- start -----------------------------------------------------------------------------------------------------
 
     def find_synced(self, journal: Journal) -> None:
-        """Call it before `load_all` if there is a journal, see synced_entries.py. Raises StorageError."""
+        """Find the SYNCED entries of the journal.
+
+        Call it before `load_all` if there is a journal, see synced_entries.py. Raises StorageError."""
         if journal.has_references:
             self._opening.synced = SyncedLogs(journal.replay())
 
@@ -195,8 +199,9 @@ class LogManager:
         self._opening.decide_later_segments(has_lost_power=self.disk.exists(self._path(MAY_LACK_RECORDS)))
 
     def journal_returned(self, journal: Journal) -> list[TopicIdPartition]:
-        """Directories that were put back get an entry, so that the entries after it apply to them. Call it after each
-        replay, before anything is appended. Returns their partitions."""
+        """Append a journal entry for each directory that was put back, so that later entries apply to it.
+
+        Returns the partitions of these directories. Call it after each replay, before anything is appended."""
         returned = [log for log in self._opening.take_returned() if not log.is_closed]
         for log in returned:
             payload = encode_truncate(log.topic_id, log.partition, log.log_end_offset, log.creation_id)
@@ -204,10 +209,12 @@ class LogManager:
         return [(log.topic_id, log.partition) for log in returned]
 
     def name_returned(self, journal: Journal) -> None:
-        """`journal_returned` at the start, while no other thread commits. Raises StorageError.
+        """Durably record the directories that were put back, in the journal and in the checkpoint files.
 
-        The checkpoint files name these directories at once. Otherwise the next start would take them for put back
-        again, and refuse them if a power failure has cut records that were not synced."""
+        Call it at the start, while no other thread commits. Without the checkpoint files, the next start would treat
+        the directories as put back again, and refuse them if a power failure has cut records that were not synced.
+
+        Raises StorageError."""
         if keys := self.journal_returned(journal):
             while journal.commit() < journal.next_sequence - 1:
                 continue
@@ -277,7 +284,9 @@ class LogManager:
         self._opening.apply(entry)
 
     def finish_reopening(self, now_ms: int, failure: StorageError | None = None) -> None:
-        """`failure` is the error if the journal could not be read to its end."""
+        """End the replay, and serve the reopened logs that are complete.
+
+        `failure` is the error if the journal could not be read to its end."""
         if failure is not None:
             self._opening.journal_failed(failure)
         self._finish_replay(now_ms)
@@ -339,10 +348,10 @@ class LogManager:
                 "directory to another place, and restart this node"
             )
         if former is not None:
-            # A topic that was deleted while this node was down had the same name.
+            # The former log belongs to a topic of the same name that was deleted while this node was down.
             self._set_aside(former)
         elif self.disk.exists(directory):
-            # Put there while this node runs, or left by a deletion that failed.
+            # The directory was put there while this node runs, or left by a deletion that failed.
             self._directories.set_aside(topic, partition, topic_id)
         identity = LogIdentity(directory, topic, topic_id, partition, creation_id or self.new_creation_id())
         self.files.begin_log(self.disk, identity)
@@ -354,7 +363,7 @@ class LogManager:
         return log
 
     def name_directories(self, keys: Iterable[TopicIdPartition]) -> None:
-        """These partitions got a new directory, because theirs was missing.
+        """Durably record the creation ids of partitions that got a new directory, because theirs was missing.
 
         If an operator puts the former one back, the next start must know that another one was used since."""
         try:
@@ -370,7 +379,7 @@ class LogManager:
         self._directories.delete(log.topic, log.partition, log.topic_id, due_ms)
 
     def forget_topics(self, topic_ids: Container[bytes]) -> None:
-        """These topics were deleted. No partition gets their ids again."""
+        """Remove deleted topics from `journalled_without_log`. No partition gets their ids again."""
         self.journalled_without_log -= {key for key in self.journalled_without_log if key[0] in topic_ids}
 
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:
@@ -393,7 +402,7 @@ class LogManager:
                 self.set_aside_offline(topic, topic_id, partition)
 
     def set_aside_offline(self, topic: str, topic_id: bytes, partition: int) -> None:
-        """This replica was deleted or moved. If it is offline, the journal need not keep its entries any more.
+        """Rename the directory of a deleted or moved replica if it is offline, so that the journal can be trimmed.
 
         Its files are kept, as by `set_aside_strays`. Raises StorageError."""
         if (topic, partition) in self.offline and self._opening.topic_id_of_offline(topic, partition) == topic_id:

@@ -153,7 +153,7 @@ class LogSegments(Sequence[Segment]):
         return max(0, bisect_right(segments, offset, key=_base_offset) - 1)
 
     def has(self, segment: Segment) -> bool:
-        """False if it was deleted or replaced."""
+        """Whether `segment` is still part of the log. False if it was deleted or replaced."""
         return self._segments[self.index_of(segment.base_offset)] is segment
 
     def aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
@@ -162,7 +162,7 @@ class LogSegments(Sequence[Segment]):
         return sorted(self._aborted_transactions(start_offset, end_offset), key=_first_offset)
 
     def _aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
-        """In the order of their markers."""
+        """Returns the same transactions as `aborted_transactions`, in the order of their markers."""
         found: list[AbortedTransaction] = []
         for segment in self._segments[self.index_of(start_offset) :]:
             entries = segment.transaction_index.entries()
@@ -182,7 +182,9 @@ class LogSegments(Sequence[Segment]):
         return [segment for segment in self._segments if segment.damage]
 
     def set_damage(self, segment: Segment, damage: Sequence[Damage]) -> None:
-        """From now on, reads omit these bytes, and no others. Raises StorageError if a restart would forget that."""
+        """Record the damaged ranges of a segment. From now on, reads omit these bytes, and no others.
+
+        Raises StorageError if a restart would forget the damage."""
         segment.damage = tuple(damage)
         self.read_positions.clear()
         if damage:
@@ -223,11 +225,11 @@ class LogSegments(Sequence[Segment]):
     # --- removing --------------------------------------------------------------------------------------------------
 
     def release_files(self, segments: Iterable[Segment]) -> None:
-        """Call this before the files of `segments` are removed or replaced. Unsent responses keep them open."""
+        """Let unsent responses hold the files of `segments` open. Call it before the files are removed or replaced."""
         self.stored_slices.before_removal({segment.log_path for segment in segments})
 
     def truncation_point(self, offset: int) -> TruncationPoint:
-        """`offset` must not be below the first segment."""
+        """Returns where a truncation to `offset` ends the log. `offset` must not be below the first segment."""
         index = self.index_of(offset)
         segment = self._segments[index]
         if (damage := segment.damage_at(offset)) is not None:
@@ -294,7 +296,7 @@ class LogSegments(Sequence[Segment]):
         self.read_positions.clear()
 
     def replace(self, old: list[Segment]) -> None:
-        """Compaction or a repair has replaced the files of these neighbouring segments by those of one segment."""
+        """Replace neighbouring segments by one in the list, after compaction or a repair has replaced their files."""
         self.replacements += 1
         first = self._segments.index(old[0])
         new = Segment(self.disk, self.directory, old[0].base_offset)
@@ -331,7 +333,7 @@ class LogSegments(Sequence[Segment]):
         return taken
 
     def return_changes(self, changes: ChangedFiles) -> None:
-        """The checkpoint failed. The next one includes its changes."""
+        """Take back the changes of a failed checkpoint, so that the next one includes them."""
         self._changed_files.update(dict.fromkeys(changes.files))
         self._directory_changed |= changes.directory
         self._deleted_files = self.without_used(changes.deleted) + self._deleted_files

@@ -41,7 +41,9 @@ FREE_SPACE_CHECK_BYTES = 1024 * 1024
 
 
 class LogOpening:
-    """Call `load` for each partition, `apply` for the journal entries in order, then `finish`. It returns the complete
+    """Loads logs and replays the journal onto them.
+
+    Call `load` for each partition, `apply` for the journal entries in order, then `finish`, which returns the complete
     logs."""
 
     def __init__(
@@ -62,20 +64,20 @@ class LogOpening:
         self.put_back: set[TopicIdPartition] = set()
         # What happens to segments that do not continue their log, and the partitions for which that is not known yet.
         self.later_segments = LaterSegments.REMOVE
-        # Set before the logs are loaded, if the journal has such entries.
+        # The SYNCED entries of the journal. Set before the logs are loaded, if the journal has any.
         self.synced = SyncedLogs()
         self._undecided: dict[TopicPartition, tuple[LogIdentity, MissingRecords]] = {}
-        # Partitions that have a new directory since the last checkpoint, although that names another one.
+        # Partitions that got a new directory after the last checkpoint, which still has the former creation id.
         self._begun_again: set[TopicIdPartition] = set()
         # Whether the replay removed records that the journal may not have had yet when they were acknowledged.
         self.has_cut_unjournalled = False
-        # Partitions whose journal entries describe another directory, too.
+        # Logs that were put back, and that need a journal entry: the journal describes another directory, too.
         self._returned_logs: list[PartitionLog] = []
         self._replaced = ReplacedDirectories(disk, files.directory, self._reserve_space)
         self.replaced_ends = self._replaced.ends
         # Partitions that have records in the journal, but no log.
         self.journalled_without_log: set[TopicIdPartition] = set()
-        # The same for entries of any kind.
+        # Partitions that have journal entries of any kind, but no log.
         self.mentioned_without_log: set[TopicIdPartition] = set()
         self._disk = disk
         self._files = files
@@ -89,7 +91,7 @@ class LogOpening:
     # --- opening -----------------------------------------------------------------------------------------------
 
     def in_order(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
-        """Returns the order in which to load them.
+        """Returns the partitions in the order in which to load them.
 
         An operator may have copied a directory to another name. The first one that is loaded is served. So those that
         the checkpoint files name come first, and then short names: most people append something to that of a copy."""
@@ -166,9 +168,10 @@ class LogOpening:
         return bool(self._undecided)
 
     def load_begun_again(self, entries: Iterable[Entry]) -> None:
-        """Load those that nobody has put back: the replica moved away and came back since the last checkpoint.
+        """Load the logs with missing records whose replica moved away and came back since the last checkpoint.
 
-        A power failure may have taken records from the new directory before the journal had to have them."""
+        Their directory is new, and was not put back. A power failure may have taken records from it before the journal
+        had to have them."""
         directories: dict[TopicIdPartition, int | None] = {}  # None: the replica moved away
         for entry in entries:
             if entry.kind in (REMOVED, RESTARTED):
@@ -183,7 +186,9 @@ class LogOpening:
                 self.load(*key, False)
 
     def decide_later_segments(self, *, has_lost_power: bool) -> None:
-        """Call it after `load`, when it is known whether the power failed since records were written."""
+        """Decide on the logs with missing records: load them if a power failure explains the gap, or take them offline.
+
+        Call it after `load`, when it is known whether the power failed since records were written."""
         undecided, self._undecided = self._undecided, {}
         if has_lost_power and self.later_segments is LaterSegments.REFUSE:
             self.later_segments = LaterSegments.SET_ASIDE
@@ -195,8 +200,10 @@ class LogOpening:
             self.refuse(key, error)
 
     def _name_refused(self, identity: LogIdentity) -> None:
-        """An operator may remove the creation id to continue with the records that are left. That is only noticed if
-        the checkpoint files have the id, and there may have been no checkpoint yet."""
+        """Write the creation id of a refused directory to the checkpoint files, if they have none.
+
+        An operator may remove the creation id to continue with the records that are left. That is only noticed if the
+        checkpoint files have the id, and there may have been no checkpoint yet."""
         key = (identity.topic_id, identity.partition)
         if key in self._files.creation_ids or identity.creation_id == UNKNOWN_CREATION:
             return
@@ -207,7 +214,9 @@ class LogOpening:
             logger.warning("%s; the next checkpoint tries again", error)
 
     def _identify(self, directory: str, topic: str, partition: int) -> LogIdentity | None:
-        """Returns None if a crash interrupted the creation of the directory before any record was acknowledged. The
+        """Read the identity of a log from its `partition.metadata`.
+
+        Returns None if a crash interrupted the creation of the directory before any record was acknowledged. The
         directory is then removed."""
         path = f"{directory}/{METADATA_FILE}"
         try:
@@ -230,8 +239,9 @@ class LogOpening:
             return None
 
     def loaded(self) -> None:
-        """The start has loaded all logs. Remove checkpoint entries of other partitions. Durable after the next sync of
-        the data directory."""
+        """Remove the checkpoint entries of partitions that the start has not found. Call it after all logs are loaded.
+
+        Durable after the next sync of the data directory."""
         loaded = {(replay.log.topic, replay.log.partition) for replay in self._replays.values()}
         self._files.forget_all_but({*loaded, *self.offline, *self._undecided})
         self._closed_sizes.forget_all_but(self.offline)
@@ -263,7 +273,7 @@ class LogOpening:
         return bool(self._replays)
 
     def apply(self, entry: Entry) -> bool:
-        """Returns whether the entry belonged to a loaded log. Entries of deleted logs are skipped."""
+        """Apply one journal entry. Returns whether it belonged to a loaded log. Entries of deleted logs are skipped."""
         if entry.kind not in KINDS:
             return False
         decoded = decode(entry.kind, entry.payload)
@@ -284,8 +294,9 @@ class LogOpening:
         return False
 
     def _name_directory(self, replay: LogReplay) -> None:
-        """Let the next checkpoint name the directory of this log. The last one names its predecessor if the node was
-        killed soon after it created the directory."""
+        """Let the next checkpoint record the creation id of this log's directory.
+
+        The last checkpoint has that of its predecessor if the node was killed soon after it created the directory."""
         log = replay.log
         if replay.is_described:
             self._files.set_creation((log.topic_id, log.partition), log.creation_id)
@@ -293,14 +304,17 @@ class LogOpening:
             self._returned(replay)
 
     def _expect_more(self, log: PartitionLog) -> None:
-        """The directory that replaced this one may have had newer records. With flush=os and flush=interval, nothing
-        says how many, so assume that there were some."""
+        """Assume that a directory that was put back lacks records, with flush=os and flush=interval.
+
+        The directory that replaced it may have had newer records, and in these modes nothing says how many."""
         key = (log.topic_id, log.partition)
         if key in self.put_back and self.later_segments is not LaterSegments.REMOVE:
             self.replaced_ends[key] = max(self.replaced_ends.get(key, 0), log.log_end_offset + 1)
 
     def _returned(self, replay: LogReplay) -> None:
-        """From now on, the journal must be able to name this directory. Earlier versions gave it no creation id."""
+        """Record a directory that was put back, and give it a creation id if it has none.
+
+        From now on, journal entries must be able to refer to it. Earlier versions wrote no creation id."""
         log = replay.log
         self.put_back.add((log.topic_id, log.partition))
         try:
@@ -314,17 +328,17 @@ class LogOpening:
             replay.refused = error
 
     def take_returned(self) -> list[PartitionLog]:
-        """The logs whose directory the journal must name."""
+        """Returns the logs that were put back and need a journal entry, and clears that list."""
         returned, self._returned_logs = self._returned_logs, []
         return returned
 
     def journal_failed(self, error: StorageError) -> None:
-        """The journal could not be read to its end, so no replayed log is complete."""
+        """Fail all replays: the journal could not be read to its end, so no replayed log is complete."""
         for replay in self._replays.values():
             replay.refused = replay.refused or error
 
     def finish(self) -> list[LogReplay]:
-        """The journal has been read. Returns the complete logs.
+        """End the replays after the last journal entry. Returns the complete logs.
 
         A log goes offline if it could not apply an entry, or if records are missing at its end."""
         for log, error in self._replaced.finish().items():
@@ -347,7 +361,9 @@ class LogOpening:
         return self._without_closed_sizes(whole)
 
     def _check_end(self, replay: LogReplay) -> None:
-        """With `flush=interval`, records are acknowledged before they are in the journal. If it has an earlier
+        """Warn if the replay has removed records that may have been acknowledged.
+
+        With `flush=interval`, records are acknowledged before they are in the journal. If the journal has an earlier
         truncation of the log, the replay removes them and cannot restore them."""
         log = replay.log
         if self.later_segments is LaterSegments.REFUSE and log.log_end_offset < replay.found_end:
@@ -425,7 +441,9 @@ class LogOpening:
 
 
 def _later_segments_of_returned(identity: LogIdentity) -> LaterSegments:
-    """The journal does not have the records of a directory that was put back.
+    """Returns what recovery does with records after a gap, in a directory that was put back.
+
+    The journal does not have the records of a directory that was put back.
 
     An operator removes the creation id to continue with the records that are left."""
     return LaterSegments.SET_ASIDE if identity.creation_id == UNKNOWN_CREATION else LaterSegments.REFUSE

@@ -28,7 +28,7 @@ METADATA_FILE = "partition.metadata"
 DELETE_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 NAME_BYTES_MAX = 255
-# The directory was created by an earlier version.
+# The creation id of a directory that an earlier version created.
 UNKNOWN_CREATION = 0
 
 
@@ -80,29 +80,29 @@ def decode_metadata(data: bytes, path: str) -> bytes:
 
 
 def decode_creation_id(data: bytes) -> int:
-    """`data` is valid for `decode_metadata`."""
+    """Returns the creation id in `partition.metadata`, or UNKNOWN_CREATION. `data` must pass `decode_metadata`."""
     lines = dict(line.split(": ", 1) for line in data.decode().splitlines())
     number = lines.get("creation_id", "")
     return int(number) if number.isdigit() else UNKNOWN_CREATION
 
 
-# `copy-source`: a new replica of a compacted topic records which leader it copies the log from.
+# `copy-source`: a new replica of a compacted topic records the leader from which it catches up.
 #
 # The file has the leader's node id as text. It exists until the replica is in sync for the first time. A log without
 # this file is complete up to its end.
 #
-# If the leader changes earlier, the copy must start again. The former leader may still have records that the new one
-# has compacted away, together with the tombstones or transaction markers that came after them. A log that was copied
-# from both would keep such records for ever. Apache Kafka does not check this.
+# If the leader changes earlier, the catch-up must start again. The former leader may still have records that the new
+# one has compacted away, together with the tombstones or transaction markers that came after them. A log that was
+# copied from both would keep such records for ever. Apache Kafka does not check this.
 
 
 CATCH_UP_SOURCE_FILE = "copy-source"
-# The partition had no leader, or a power failure damaged the file.
+# Leader id of a catch-up if the partition had no leader, or if a power failure damaged the file.
 UNKNOWN_LEADER = -1
 
 
 class CatchUpSource:
-    """The file of one log. `leader_id` is None if the log is complete."""
+    """The `copy-source` file of one log. `leader_id` is None if the log is complete."""
 
     __slots__ = ("_disk", "_new_files", "_path", "leader_id")
 
@@ -113,7 +113,7 @@ class CatchUpSource:
         self.leader_id = leader_id
 
     def begin_catch_up(self, leader_id: int) -> None:
-        """Record that the log is empty, and that its records are copied from `leader_id`. Raises StorageError.
+        """Record that the log is empty, and that it catches up from `leader_id`. Raises StorageError.
 
         The file is durable before the first write is acknowledged."""
         if self.leader_id == leader_id:
@@ -123,7 +123,7 @@ class CatchUpSource:
         self.leader_id = leader_id
 
     def end_catch_up(self) -> None:
-        """The replica is in sync."""
+        """Remove the file, because the replica is in sync."""
         if self.leader_id is None:
             return
         self.leader_id = None
@@ -135,7 +135,9 @@ class CatchUpSource:
 
 
 def read_catch_up_source(disk: Disk, directory: str, names: Container[str]) -> int | None:
-    """`names` are the files in the directory. Returns None if the log is complete."""
+    """Returns the id of the leader from which the log catches up.
+
+    `names` are the files in the directory. Returns None if the log is complete."""
     if CATCH_UP_SOURCE_FILE not in names:
         return None
     content = disk.read_all(f"{directory}/{CATCH_UP_SOURCE_FILE}").strip()
@@ -194,7 +196,9 @@ def remove_paths(filesystem: Filesystem, paths: list[str]) -> int:
 
 
 class NewFiles:
-    """`paths` is an ordered set. The event loop adds files, and a checkpoint's thread reports them as durable."""
+    """The files of a log whose names may not be durable yet.
+
+    `paths` is an ordered set. The event loop adds files, and a checkpoint's thread reports them as durable."""
 
     __slots__ = ("_directory", "_disk", "paths")
 
@@ -207,7 +211,7 @@ class NewFiles:
         self.paths[path] = None
 
     def current(self) -> tuple[str, ...]:
-        """The paths now. Without the interpreter's lock, only `copy` is safe while the other thread removes some."""
+        """Returns a snapshot of the paths. Without the GIL, only `copy` is safe while the other thread removes some."""
         return tuple(self.paths.copy())
 
     def make_durable(self) -> None:
@@ -222,7 +226,7 @@ class NewFiles:
         self.became_durable(paths)
 
     def became_durable(self, paths: Iterable[str]) -> None:
-        """These files and their names are durable, or the files were removed."""
+        """Forget these files: they and their names are durable, or they were removed."""
         for path in paths:
             self.paths.pop(path, None)
 

@@ -8,7 +8,7 @@ The log consists of parts that own their state and files:
 | `LogSegments` | segments and their indexes |
 | `ProducerSnapshots` | producers, transactions and their snapshots |
 | `LeaderEpochs` | leader epochs |
-| `CatchUpSource` | the leader from which a new replica copies a compacted log |
+| `CatchUpSource` | the leader from which a new replica of a compacted log catches up |
 | `RecoveryPoint` | up to where the segments are synced |
 
 The log itself owns the log start offset, and coordinates its parts: truncation, retention and checkpoints change
@@ -65,7 +65,7 @@ class LogChanges:
 
     end_offset: int
     log_start_offset: int
-    empty_until: int  # producers below this offset are unknown; -1: all are known
+    empty_until: int  # the log has no producer state below this offset; -1: not known
     files: ChangedFiles
     new_files: tuple[str, ...]  # a subset of `files`; not empty for a new directory
     leader_epochs: bytes | None  # new content of the leader epoch file
@@ -140,7 +140,7 @@ class PartitionLog:
         self.on_damage: Callable[[PartitionLog, int], None] | None = None
         self._leader_epochs = leader_epochs
         self._segment_sync: SegmentSync | None = None
-        # Callers append records with it.
+        # Callers append records through the appender.
         self.appender = LogAppender(self, config, segments, producers, self.new_files, log_end_offset=log_end_offset)
 
     def __repr__(self) -> str:
@@ -201,7 +201,7 @@ class PartitionLog:
         return self.segments.size_bytes
 
     def store_offsets_in(self, files: OffsetFiles) -> None:
-        """Truncations change these files of the node."""
+        """Set the node's checkpoint files, in which truncations lower the offsets of this log."""
         self._recovery_point.files = files
 
     def update_config(self, config: LogConfig) -> None:
@@ -298,8 +298,9 @@ class PartitionLog:
         return self._truncate(offset) if offset < self.log_end_offset else None
 
     def truncated_producers(self, end_offset: int) -> Callable[[Disk], ProducerStates] | None:
-        """Returns how to restore the producers before the log is truncated to `end_offset`. None if that takes little
-        time. Pass the result to `use_producers`."""
+        """Returns a function that restores the producer state for a truncation to `end_offset`.
+
+        None if that takes little time. Pass its result to `use_producers`."""
         if self._producers.is_slow_to_load and end_offset > self.segments[0].base_offset:
             return self.producers_below(end_offset)
         return None
@@ -318,7 +319,9 @@ class PartitionLog:
                 raise
 
     def sync_failed(self, error: BaseException) -> None:
-        """A sync of this log has failed. The system reports that only once, so later syncs prove nothing.
+        """Record that a sync of this log has failed.
+
+        The system reports that only once, so later syncs prove nothing.
 
         Can be called from any thread."""
         if self._recovery_point.files is not None:
@@ -359,7 +362,7 @@ class PartitionLog:
         self._recovery_point.restarted()
 
     def continue_after(self, leader_epochs: LeaderEpochs, producers: ProducerStates) -> None:
-        """The log is empty. Adopt the leader epochs and producers of the records before it, which it never had.
+        """Let an empty log adopt the leader epochs and producers of the records before it, which it never had.
 
         Raises StorageError."""
         assert self.log_start_offset == self.log_end_offset, f"{self} has records"
@@ -379,9 +382,9 @@ class PartitionLog:
     def apply_retention(self, now_ms: int, high_watermark: int, remote_end_offset: int | None = None) -> int:
         """Delete segments below the high watermark by time, size and log start offset. Returns their number.
 
-        `remote_end_offset` is the end of the records that tiered storage has copied, or None if it is off."""
+        `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
         if remote_end_offset is not None and must_be_copied(self.active, self.config, now_ms):
-            self.roll()  # only closed segments are copied
+            self.roll()  # only closed segments become remote segments
         if now_ms > self.appender.roll_timestamp and self.active.size_bytes and self.active.max_timestamp < 0:
             self.roll()  # without timestamps, only the clock tells the segment's age
         expired = expired_segments(
@@ -471,7 +474,7 @@ class PartitionLog:
         return log_start_offset
 
     def return_changes(self, changes: LogChanges) -> None:
-        """The checkpoint failed. The next one includes its changes."""
+        """Take back the changes of a failed checkpoint, so that the next one includes them."""
         self.segments.return_changes(changes.files)
         if changes.leader_epochs is not None:
             self.leader_epochs.dirty = True
@@ -515,7 +518,7 @@ class PartitionLog:
     def read_for_catch_up(
         self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool
     ) -> ReadResult:
-        """Like `read`, for a replica that copies old batches. Also checks the fields that have no checksum."""
+        """Like `read`, for a replica that catches up. Also checks the fields that have no checksum."""
         read = self.read(offset, max_bytes=max_bytes, max_offset=max_offset, at_least_one_batch=at_least_one_batch)
         try:
             is_expected = at_least_one_batch and offset < min(max_offset, self.written_end_offset)
@@ -563,14 +566,16 @@ class PartitionLog:
         return states if states is not None else self._producers.load(self.segments, self.written_end_offset)
 
     def producers_below(self, end_offset: int) -> Callable[[Disk], ProducerStates]:
-        """See `ProducerSnapshots.restorer`."""
+        """Returns a function that restores the producer state below `end_offset`. See `ProducerSnapshots.restorer`."""
         return self._producers.restorer(self.segments, end_offset)
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()
 
     def batch_refused(self, records: Buffer) -> None:
-        """A client's batch was not appended, so the later ones of its producer must wait. See first_batches.py."""
+        """Record that a client's batch was not appended, so that its producer's later ones wait.
+
+        See first_batches.py."""
         states = self._producers.states
         if states is not None:
             with suppress(KafkaError):  # not a batch
@@ -585,7 +590,7 @@ class PartitionLog:
         self._producers.share(limit)
 
     def expire_producers(self, now_ms: int, expiration_ms: int) -> Steps[int]:
-        """Returns the number of producers that were removed."""
+        """Remove producers that were idle for `expiration_ms`. Returns their number."""
         return self.producer_states.expire(now_ms, expiration_ms, self.log_end_offset)
 
     def last_stable_offset(self, high_watermark: int) -> int:

@@ -61,7 +61,7 @@ class ProducerEntry:
         return ProducedBatch(*self._batches[-1]).last_offset if self._batches else NO_OFFSET
 
     def add(self, sequence: int, last_offset_delta: int, first_offset: int, timestamp: int) -> None:
-        """Add the next data batch of the current epoch. Hot: runs for every batch of an idempotent producer."""
+        """Add the next data batch of the current epoch. Hot path: runs for every batch of an idempotent producer."""
         batches = self._batches
         batches.append((sequence, last_offset_delta, first_offset, timestamp))
         if len(batches) > BATCHES_KEPT:

@@ -116,7 +116,7 @@ def encode_producers(entries: Iterable[tuple[int, ProducerEntry]]) -> EncodedPro
 
 
 def _decode_entry(stored: StoredProducer, batches: bytes, position: int) -> ProducerEntry:
-    """`position` is that of the producer's batches."""
+    """Decode one producer. `position` is where its batches begin in `batches`."""
     entry = ProducerEntry(stored.producer_epoch)
     for index in range(batches[position]):
         entry.add(*_BATCH.unpack_from(batches, position + 1 + index * _BATCH.size))

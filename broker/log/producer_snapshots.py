@@ -48,7 +48,7 @@ LOADED_LATER_BYTES_MAX = 64 * 1024
 
 
 class ProducerSnapshots:
-    """`states` is None until the producer state is needed."""
+    """The producer state of one log, and its snapshot files. `states` is None until the producer state is needed."""
 
     __slots__ = (
         "_directory",
@@ -108,7 +108,7 @@ class ProducerSnapshots:
         return self.states is not None and len(self.states) > ENCODED_AT_ONCE
 
     def load_if_large(self, segments: LogSegments, end_offset: int) -> None:
-        """Load many producers while the node starts. Later, this would stop the event loop."""
+        """Load the producer state during the start if its snapshot is large. Later, this would stop the event loop."""
         if self._snapshots and self._disk.size(self._path(self._snapshots[-1])) > LOADED_LATER_BYTES_MAX:
             self.load(segments, end_offset)
 
@@ -128,8 +128,9 @@ class ProducerSnapshots:
         return states
 
     def _restore_removed_transaction_index(self, segments: LogSegments, end_offset: int) -> None:
-        """A small active segment has no other index. So nothing shows whether somebody removed this one, or there was
-        none, until its batches are read."""
+        """Restore the transaction index of a small active segment, in case it was removed.
+
+        Such a segment has no other index. So only its batches show whether the index was removed or never existed."""
         last = segments[segments.index_of(end_offset)]
         is_small = not last.offset_index.size_bytes()
         if is_small and last.base_offset < end_offset and not last.transaction_index.entries():
@@ -191,7 +192,9 @@ class ProducerSnapshots:
         self._drop_superseded([segment.base_offset for segment in segments])
 
     def shrink(self) -> Iterator[None]:
-        """Prepare `begin_large_snapshot` in steps of about two milliseconds."""
+        """Encode active producers and make them idle, so that `begin_large_snapshot` is fast.
+
+        Each step takes about two milliseconds."""
         states = self.states
         if states is not None:
             for _ in range(len(states.entries) // ENCODED_AT_ONCE):
@@ -214,18 +217,20 @@ class ProducerSnapshots:
         return self._in_progress
 
     def prepare_close(self) -> bool:
-        """The next checkpoint is the last one, and the next start needs a snapshot. Returns whether it is missing."""
+        """Make the last checkpoint write a snapshot for the next start.
+
+        Returns whether the state has changed since the last snapshot."""
         self._is_closing = True
         return self.states is not None and self.states.changed
 
     def give_up_large_snapshot(self) -> None:
-        """The checkpoint failed. The next one writes the snapshot."""
+        """Leave the large snapshot of a failed checkpoint to the next one."""
         self._collect()
         if self.states is not None:
             self.states.changed = True
 
     def _collect(self) -> None:
-        """Use the large snapshot if it was written."""
+        """Add the large snapshot to the list of snapshots, if the checkpoint has written it."""
         snapshot = self._in_progress
         if snapshot is not None and snapshot.is_published:
             self._in_progress = None
@@ -251,24 +256,26 @@ class ProducerSnapshots:
         return self._snapshots[: self._snapshots.bisect_right(offset)]
 
     def truncate_to(self, offset: int) -> None:
-        """Records from `offset` on were truncated. The state is loaded again when it is needed."""
+        """Drop the snapshots above `offset` after a truncation. The state is loaded again when it is needed."""
         self._drop_snapshots_above(offset)
         self.empty_until = min(self.empty_until, offset)
         self.states = None
 
     def restart_at(self, offset: int) -> None:
-        """All records were dropped, and the log continues at `offset`."""
+        """Drop all snapshots and the state: the log has dropped all records, and continues at `offset`."""
         self._drop_snapshots_above(-1)
         self.empty_until = offset
         self.states = None
 
     def adopt(self, states: ProducerStates, segments: LogSegments, end_offset: int) -> None:
-        """The log is empty, and these are the producers of the records before it. Raises StorageError."""
+        """Use `states`, the producers of the records before an empty log, and write their snapshot.
+
+        Raises StorageError."""
         states.changed = True
         self.use(states)
         if states:
             self.empty_until = -1
-            self._write(states, segments, end_offset)  # a truncation loads it
+            self._write(states, segments, end_offset)  # a truncation loads this snapshot
 
     def drop_above(self, recovery_point: int) -> None:
         """Remove snapshots above the recovery point after a crash: they may include records that were lost."""
@@ -340,7 +347,7 @@ def _part(records: Buffer, position: int, header: BatchHeader) -> Buffer:
 def _replay_batch(
     states: ProducerStates, header: BatchHeader, read: Callable[[], Buffer]
 ) -> CompletedTransaction | None:
-    """`read` returns the batch."""
+    """Update `states` with one batch. Returns the transaction that it ends, if any. `read` returns its bytes."""
     if header.is_control:
         return _end_transaction(states, header, header.base_offset, read)
     # A batch that compaction emptied still has the producer's sequence.
@@ -370,7 +377,9 @@ def _end_transaction(
 
 
 class LargeSnapshot:
-    """The producers at the log end offset `offset`. `write`, `sync` and `publish` run on the checkpoint's thread."""
+    """A snapshot of the producers at the log end offset `offset`.
+
+    `write`, `sync` and `publish` run on the checkpoint's thread."""
 
     __slots__ = ("_blocks", "_is_cancelled", "_lock", "_path", "_temporary", "is_published", "offset")
 
@@ -397,6 +406,8 @@ class LargeSnapshot:
                 self.is_published = True
 
     def cancel(self) -> None:
-        """The log was truncated. If the file has its name already, the caller removes it."""
+        """Keep `publish` from renaming the file, because the log was truncated.
+
+        If it is too late, the caller removes it."""
         with self._lock:
             self._is_cancelled = True

@@ -36,18 +36,19 @@ from millstream.broker.log.producer_snapshot_format import (
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import TRANSACTIONAL_BIT, BatchHeader, HeaderFields
 
-# Producers of one partition that are kept as objects. The others are in `IdleProducers`.
+# Limit of the producers of one partition that are kept as objects. The others are in `IdleProducers`.
 ACTIVE_MAX = 5_000
-# How many of them are encoded at once. This takes about two milliseconds.
+# How many producers are encoded at once. This takes about two milliseconds.
 ENCODED_AT_ONCE = 500
-# Producers of one partition whose first transactional batch is awaited. The oldest is forgotten, and has to retry.
+# Limit of the producers of one partition whose first transactional batch is awaited. The oldest is forgotten, and has
+# to retry.
 VERIFICATIONS_MAX = 10_000
 # An open transaction is late when this time has passed since the longest timeout that a transaction can have.
 LATE_AFTER_TIMEOUT_MS = 5 * 60_000
-# An idle producer expires at most 1/20 of `producer.id.expiration.ms` too late.
+# How many expiry checks are remembered. An idle producer expires at most 1/20 of `producer.id.expiration.ms` too late.
 CHECKS_KEPT = 20
-# After a start or a truncation, nobody knows when a producer of old records last wrote. It may be about to repeat a
-# batch, so it is kept for this long. By default, clients give up a batch after five minutes at most.
+# How long producers are kept after a start or a truncation, when it is unknown when they last wrote. One may be about
+# to repeat a batch. By default, clients give up a batch after five minutes at most.
 RESTORED_KEPT_MS = 10 * 60_000
 
 
@@ -162,7 +163,7 @@ class ProducerStates:
         self.entries[producer_id] = entry
 
     def set_aside(self) -> bool:
-        """Move those that have been active for the longest time to `idle`. Returns whether there were any.
+        """Move the producers that have been active for the longest time to `idle`. Returns whether there were any.
 
         If they write again, they are found there. Those with an open transaction stay."""
         oldest = list(islice(self.entries.items(), ENCODED_AT_ONCE))
@@ -179,8 +180,8 @@ class ProducerStates:
     def check(self, header: BatchHeader) -> ProducedBatch | None:
         """Returns the earlier batch if this data batch is a duplicate, or None if it is the next one.
 
-        Raises KafkaError according to the table in the module docstring. Hot, as `update`: the header is unpacked
-        once."""
+        Raises KafkaError according to the table in the module docstring. Hot path, like `update`: the header is
+        unpacked once."""
         _, _, _, _, _, attributes, last_offset_delta, _, _, producer_id, epoch, sequence, _ = header
         entry = self.entries.get(producer_id) or self.find(producer_id)
         is_transactional = attributes & TRANSACTIONAL_BIT
@@ -219,7 +220,7 @@ class ProducerStates:
         self.first_batches.check(header)
 
     def batch_refused(self, header: BatchHeader) -> None:
-        """A client's batch was not appended, for any reason."""
+        """Record that a client's batch was not appended, for any reason, if the producer has no known batch here."""
         if header.producer_id >= 0 and ((entry := self.find(header.producer_id)) is None or entry.last_offset < 0):
             self.first_batches.refused(header)
 
@@ -247,7 +248,7 @@ class ProducerStates:
     def begin_verification(
         self, producer_id: int, producer_epoch: int, first_sequence: int, *, has_own_epoch: bool
     ) -> Verification:
-        """Call this before the request to the coordinator, and set `is_confirmed` after its answer.
+        """Begin to verify a transaction. Call it before asking the coordinator; set `is_confirmed` after the answer.
 
         If a marker arrives in between, the answer was about the transaction that has ended, and has no effect
         (KAFKA-14884)."""
@@ -379,7 +380,7 @@ class ProducerStates:
         return AbortedTransaction(completed.producer_id, completed.first_offset, completed.last_offset, stable)
 
     def active(self) -> Iterator[ActiveProducer]:
-        """The state may change while the caller iterates: it gets all producers of now."""
+        """Returns all producers as they are now, even if the state changes while the caller iterates."""
         active = [
             ActiveProducer(
                 producer_id,

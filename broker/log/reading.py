@@ -48,7 +48,7 @@ class TimestampOffset:
 
 
 class BatchFile(Protocol):
-    """A file of batches: a segment, or the copy of one."""
+    """A file of batches: a local or a remote segment."""
 
     @property
     def base_offset(self) -> int: ...
@@ -65,8 +65,9 @@ def read(
     at_least_one_batch: bool,
     stored_bytes_min: int,
 ) -> ReadResult:
-    """See `PartitionLog.read`. Records must exist at `offset` and be written up to `end_offset`. Raises
-    StorageError."""
+    """Read whole batches from `offset` on, see `PartitionLog.read`.
+
+    Records must exist at `offset` and be written up to `end_offset`. Raises StorageError."""
     place = segments.read_positions.use(offset) or _locate(segments, offset)
     segment, position = place
     if segment.damage:
@@ -182,8 +183,8 @@ def whole_batches(
 
     `size` is the number of available bytes. `data` may have only the first part of them; headers after it are not read.
 
-    Hot: runs for every fetched batch. Raises CorruptionError if the first batch is invalid. A later invalid batch ends
-    the slice, so that the records before it are still served."""
+    Hot path: runs for every fetched batch. Raises CorruptionError if the first batch is invalid. A later invalid batch
+    ends the slice, so that the records before it are still served."""
     at = 0
     next_offset = segment.base_offset
     last_start = len(data) - RECORD_BATCH_HEADER_SIZE

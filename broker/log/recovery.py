@@ -100,7 +100,7 @@ def open_log(
     lacks_start = _lacks_start(identity, segments, log_start_offset, later_segments)
     _remove_leftovers(disk, directory, names)
     if not segments or lacks_start:
-        # Recovery sets the segments after it aside.
+        # Insert an empty first segment. Recovery sets the segments after it aside.
         segments.insert(0, Segment(log_disk, directory, log_start_offset, 0))
         disk.create(segments[0].log_path)
         recovery_point = min(recovery_point, log_start_offset)
@@ -153,7 +153,7 @@ def open_log(
 
 
 def _check_marked(log: PartitionLog, marked: set[int]) -> None:
-    """`marked` are the base offsets of the segments that were damaged. They may be intact again."""
+    """Check the segments again that were damaged: they may be intact now. `marked` are their base offsets."""
     for segment in log.segments:
         if segment.base_offset in marked:
             report_damage(log, segment, SegmentCheck(ExpectedSegment.of(log, segment)).run(log.disk))

@@ -50,7 +50,7 @@ class OffsetFiles(Protocol):
 
 
 class RecoveryPoint:
-    """`offset` is the recovery point itself."""
+    """The recovery point of one log, which is in `offset`."""
 
     __slots__ = ("_log", "_lowest_end_offset", "files", "has_new_start", "offset")
 
@@ -59,14 +59,16 @@ class RecoveryPoint:
         self.offset = offset
         # The lowest log end offset since the current checkpoint began. The recovery point must not be above it.
         self._lowest_end_offset: int | None = None
-        # The log manager sets it.
+        # The node's checkpoint files. The log manager sets them.
         self.files: OffsetFiles | None = None
         # Whether the log began again at another offset since the last checkpoint.
         self.has_new_start = False
 
     @property
     def synced_end_offset(self) -> int:
-        """Like `offset`, which is too high for a moment when a checkpoint ends after a truncation."""
+        """The offset below which the segments are synced.
+
+        Unlike `offset`, it is not too high for a moment when a checkpoint ends after a truncation."""
         offset, lowest = self.offset, self._lowest_end_offset
         return offset if lowest is None else min(offset, lowest)
 
@@ -78,7 +80,9 @@ class RecoveryPoint:
             self._lower_files(end_offset, disk)
 
     def lower(self, end_offset: int) -> None:
-        """The log will end at `end_offset`. Durable when this returns. Raises StorageError."""
+        """Lower the recovery point before a truncation to `end_offset`.
+
+        Durable when this returns. Raises StorageError."""
         lowest = self._lowest_end_offset
         self._lowest_end_offset = end_offset if lowest is None else min(lowest, end_offset)
         if not self._is_above(end_offset):
@@ -93,11 +97,11 @@ class RecoveryPoint:
             raise
 
     def restarted(self) -> None:
-        """The log is durably empty, so a checkpoint that is under way may record its new start."""
+        """Record the new start of a log that is durably empty. A checkpoint that is under way may record it, too."""
         self._lowest_end_offset = self._log.log_start_offset
         if self.files is not None:
             self.files.restarted(self._log.disk, self._log)
-        # Last: a checkpoint that ends meanwhile resets it.
+        # Set last, because a checkpoint that ends meanwhile resets it.
         self.has_new_start = True
 
     def _is_above(self, end_offset: int) -> bool:
@@ -114,7 +118,9 @@ class RecoveryPoint:
         self._lowest_end_offset = None
 
     def checkpoint_ends(self, end_offset: int, log_start_offset: int, *, has_new_start: bool) -> int:
-        """The segments are synced up to `end_offset`. Returns the log start offset to record.
+        """Raise the recovery point after the segments were synced up to `end_offset`.
+
+        Returns the log start offset to record.
 
         The arguments are those of the log when the checkpoint began. Runs on the checkpoint's thread."""
         self.offset = max(self.offset, end_offset)

@@ -48,7 +48,9 @@ class ReplacedDirectories:
         self.ends: dict[TopicIdPartition, int] = {}
 
     def apply(self, returned: LogReplay, entry: LogEntry) -> None:
-        """`returned` is the replay of the directory that was put back. `entry` belongs to another one."""
+        """Apply a journal entry of a replaced directory to the log that keeps its records.
+
+        `returned` is the replay of the directory that was put back."""
         key = (entry.topic_id, entry.partition)
         if entry.kind == REMOVED:
             self.ends.pop(key, None)  # the replica moved away, and came back
@@ -87,7 +89,7 @@ class ReplacedDirectories:
         return LogReplay(create_log(self._disk, identity, log.config), VerifiedBatches(0), self._reserve_space, 0, 0, 0)
 
     def finish(self) -> dict[PartitionLog, StorageError]:
-        """Make the records durable. Returns the returned logs for which that failed."""
+        """Make the records durable. Returns the error for each put-back log for which that failed."""
         failed = {}
         for returned, replay in self._replays.items():
             if replay.is_removed:

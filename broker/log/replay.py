@@ -74,11 +74,11 @@ class LogReplay:
     is_removed: bool = False
     # Creation id of the directory that the entries at this place of the journal describe. UNKNOWN_CREATION: this one.
     described: int = UNKNOWN_CREATION
-    # Whether a later entry begins this directory.
+    # Whether a later journal entry (RESTARTED) is the first one of this log's directory.
     begins_later: bool = False
     # Entries with a lower sequence do not apply: a later one replaces them, see `SyncedLogs`.
     first_sequence: int = 0
-    # What this replay has removed from the segments. It may use that space again, also on a full disk.
+    # Bytes that this replay has removed from the segments. It may use that space again, also on a full disk.
     freed_bytes: int = 0
 
     @property
@@ -91,12 +91,14 @@ class LogReplay:
         return self.described in (UNKNOWN_CREATION, self.log.creation_id)
 
     def note_directory(self, entry: LogEntry) -> None:
-        """The entry may name the directory that it and the following ones belong to."""
+        """Update `described` if the entry has the creation id of the directory that it and the next ones belong to."""
         if entry.creation_id or entry.kind == RESTARTED:  # earlier versions do not tell directories apart
             self.described = entry.creation_id
 
     def apply(self, entry: LogEntry) -> bool:
-        """Returns False if the entry belongs to another directory of this replica."""
+        """Apply one journal entry to the log.
+
+        Returns False if the entry belongs to another directory of this replica."""
         self.note_directory(entry)
         if not self.is_described:
             return False
@@ -132,7 +134,7 @@ class LogReplay:
             self._restart(0)
 
     def _synced(self, entry: LogEntry) -> None:
-        """The segments had these records on the disk."""
+        """Apply a SYNCED entry: check that the segments still have the records that were synced."""
         first, end_offset = self.log.segments[0].base_offset, self.log.log_end_offset
         self.start_offset = max(self.start_offset, entry.log_start_offset)
         if entry.log_start_offset < first:
@@ -190,7 +192,9 @@ class LogReplay:
         log.write_out()
 
     def _take_space(self, size_bytes: int) -> None:
-        """Raises StorageError if the disk is full. Removed files free nothing if a snapshot still has them."""
+        """Reserve disk space for a batch, from what this replay has freed if possible.
+
+        Raises StorageError if the disk is full. Removed files free nothing if a snapshot still has them."""
         log = self.log
         if size_bytes <= self.freed_bytes and log.disk.free_bytes(log.directory) - size_bytes >= REWRITE_FREE_BYTES_MIN:
             self.freed_bytes -= size_bytes

@@ -4,8 +4,8 @@ A segment is deleted if it is too old, if the log is too large, or if it ends be
 starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
 of its file if no record has a timestamp.
 
-If segments are copied to an object store (KIP-405), `local.retention.*` replaces `retention.*`, and only copied
-segments are deleted. Expired copies are deleted by `broker.tiering`.
+If segments are copied to an object store (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that
+the remote log has are deleted. Expired remote segments are deleted by `broker.tiering`.
 
 The files stay until a checkpoint has made the new log start offset durable. Otherwise a crash could restore some of
 them and leave a gap. The node makes one for these logs directly after the retention check. The files are then renamed
@@ -33,12 +33,12 @@ def expired_segments(
 ) -> int:
     """Returns how many of the oldest segments can be deleted. This may include the active one.
 
-    `remote_end_offset` is the end of the copied records, or None if segments are not copied."""
+    `remote_end_offset` is the end of the remote log, or None if no remote segments are written."""
     retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
     has_limits = config.delete
     if remote_end_offset is not None:
         retention_ms, retention_bytes = config.effective_local_retention_ms, config.effective_local_retention_bytes
-        has_limits = True  # as in Kafka, also if the copies are kept for ever (cleanup.policy is empty)
+        has_limits = True  # as in Kafka, also if remote segments are kept for ever (cleanup.policy is empty)
     excess_bytes = 0
     if has_limits and retention_bytes >= 0:
         excess_bytes = sum([segment.size_bytes for segment in segments]) - retention_bytes
@@ -61,5 +61,5 @@ def expired_segments(
 
 
 def must_be_copied(active: Segment, config: LogConfig, now_ms: int) -> bool:
-    """Whether the active segment has expired, so that it may be deleted as soon as it was copied."""
+    """Whether the active segment has expired, so that it may be deleted as soon as the remote log has it."""
     return active.size_bytes > 0 and 0 <= config.effective_local_retention_ms < now_ms - active.age_timestamp

@@ -69,7 +69,7 @@ class Damage(NamedTuple):
 
 
 def offsets_text(damage: Sequence[Damage]) -> str:
-    """For example "100 to 148, 300 to 348"."""
+    """Returns the damaged offsets for a message, for example "100 to 148, 300 to 348"."""
     named = ", ".join(f"{each.start_offset} to {each.end_offset - 1}" for each in damage[:RANGES_NAMED_MAX])
     return named if len(damage) <= RANGES_NAMED_MAX else f"{named} and others up to {damage[-1].end_offset - 1}"
 
@@ -168,7 +168,7 @@ class Segment:
     def index(self, batches: Sequence[IndexedBatch], interval_bytes: int) -> None:
         """Add index entries for batches that start at `size_bytes`, one every `interval_bytes`.
 
-        Hot: runs for every produced batch."""
+        Hot path: runs for every produced batch."""
         position, max_timestamp, since = self._size_bytes, self._max_timestamp, self._bytes_since_entry
         if position is None or max_timestamp is None:
             position, max_timestamp = self.size_bytes, self.max_timestamp

@@ -36,10 +36,10 @@ from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE, BatchHeader, peek_batch_header
 from millstream.wal import CorruptionError, StorageError
 
-# The limits of one step. It holds the interpreter's lock for less than a millisecond.
+# The limits of one step. A step holds the GIL for less than a millisecond.
 STEP_BYTES = 256 * 1024
 STEP_BATCHES = 128
-# What a disk loses at once.
+# The unit in which a disk loses data.
 PAGE_BYTES = 4096
 
 # How many batches with an unexpected leader epoch one read checks. With more, the expectation is wrong.
@@ -89,7 +89,7 @@ class ExpectedSegment:
 
     @classmethod
     def of(cls, log: CheckedLog, segment: Segment) -> ExpectedSegment:
-        """Call it on the event loop. Raises StorageError."""
+        """Returns what `log` knows of `segment`. Call it on the event loop. Raises StorageError."""
         try:
             epochs = log.leader_epochs.entries
         except CorruptionError:
@@ -101,7 +101,7 @@ class ExpectedSegment:
         )
 
     def epoch_of(self, offset: int) -> int:
-        """-1 if it is not known."""
+        """Returns the leader epoch of `offset`, or -1 if it is not known."""
         index = bisect_right(self.epochs, offset, key=itemgetter(1))
         return self.epochs[index - 1][0] if index else -1
 
@@ -137,7 +137,7 @@ class SegmentCheck:
 
     @property
     def has_found_damage(self) -> bool:
-        """Also if its end is not known yet."""
+        """Whether the check has found damage, even if its end is not known yet."""
         return bool(self.damage) or self._damaged_from is not None
 
     def run(self, disk: Disk) -> list[Damage]:
@@ -147,7 +147,7 @@ class SegmentCheck:
         return self.damage
 
     def step(self, disk: Disk, batches_max: int = STEP_BATCHES) -> None:
-        """Raises StorageError if the file cannot be opened."""
+        """Check the next batches. Raises StorageError if the file cannot be opened."""
         limit = min(self.position + STEP_BYTES, self._expected.size_bytes)
         for _ in range(batches_max):
             if self.position >= limit:
@@ -173,7 +173,9 @@ class SegmentCheck:
         self.position += header.size_bytes
 
     def _overlap(self, header: BatchHeader) -> None:
-        """This batch or the one before it has a wrong base offset. That one is right if no gap comes before it."""
+        """Handle a batch that overlaps the one before it: one of the two has a wrong base offset.
+
+        The earlier batch is right if no gap comes before it."""
         after_gap = self._after_gap
         self._doubt_last_batch()
         if after_gap is not None and header.base_offset == after_gap[1] + after_gap[2]:
@@ -182,7 +184,7 @@ class SegmentCheck:
             self.position += header.size_bytes
 
     def _doubt_last_batch(self) -> None:
-        """Begin a damage here, or at the last batch if a gap comes before that."""
+        """Start a damaged range here, or at the last batch if a gap comes before that."""
         if self._after_gap is not None:
             self._damaged_from, self._next_offset, _ = self._after_gap
             self._after_gap = None
@@ -210,7 +212,9 @@ class SegmentCheck:
         self.position = start + (at - MAGIC_POSITION if at >= 0 else max(0, len(data) - MAGIC_POSITION))
 
     def _continues_at(self, disk: Disk, position: int) -> bool:
-        """The value of a record can contain a batch. But then no header follows it."""
+        """Whether the intact batches of the segment continue at `position`.
+
+        The value of a record can contain a batch, too. But then no header follows it."""
         header = self._intact_header(disk, position)
         if header is None or header.base_offset < self._next_offset:
             return False
@@ -228,7 +232,7 @@ class SegmentCheck:
     # --- one batch -------------------------------------------------------------------------------------------------
 
     def _header(self, disk: Disk, position: int) -> BatchHeader | None:
-        """None unless a batch that fits into this segment begins here."""
+        """Returns the header at `position`, or None unless a batch that fits into this segment begins there."""
         try:
             header = peek_batch_header(self._read(disk, position, RECORD_BATCH_HEADER_SIZE))
         except KafkaError:
@@ -263,12 +267,13 @@ class SegmentCheck:
             return True
         if following is not None and following.partition_leader_epoch == epoch and not expected.has_epoch(following):
             return True
-        # A replica that copied a compacted log has not seen where an epoch began. A repair can bring older batches.
+        # A replica that caught up with a compacted log has not seen where an epoch began. A repair can bring older
+        # batches.
         next_epoch = expected.epoch_of(expected.end_offset) if following is None else following.partition_leader_epoch
         return expected.is_compacted and expected.epoch_of(header.last_offset) < epoch <= next_epoch
 
     def _read(self, disk: Disk, position: int, length: int) -> memoryview:
-        """Returns fewer bytes only at the end of the segment."""
+        """Read `length` bytes through a cached chunk. Returns fewer only at the end of the segment."""
         length = min(length, self._expected.size_bytes - position)
         at = position - self._chunk_start
         if at < 0 or at + length > len(self._chunk):
@@ -278,7 +283,9 @@ class SegmentCheck:
 
 
 def read_or_zeros(disk: Disk, path: str, length: int, position: int) -> bytes:
-    """Returns zeros for pages that the disk cannot read, and after the end of the file. Raises StorageError."""
+    """Read `length` bytes of a file that may be damaged.
+
+    Returns zeros for pages that the disk cannot read, and after the end of the file. Raises StorageError."""
     try:
         return disk.pread(path, length, position).ljust(length, b"\0")
     except StorageError as error:
@@ -349,7 +356,7 @@ async def check_segment(
                     raise
             if after_step is not None:
                 await after_step(check.position - position)
-    # Otherwise, a faster check has read these bytes later than this one.
+    # If `segment.damage` has changed, a faster check has read these bytes later than this one.
     if is_current() and segment.damage == known:
         report_damage(log, segment, check.damage)
     return is_current()
@@ -366,7 +373,7 @@ def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
     epoch = epochs.epoch_of(offset)
     has_one_epoch = epoch == epochs.epoch_of(read.end_offset - 1)
     position, records = 0, read.records
-    while position < len(records):  # hot: runs for every batch that a follower copies while it catches up
+    while position < len(records):  # hot path: runs for every batch of a follower's catch-up
         base_offset, length, stored_epoch, last_offset_delta = _unpack_unchecked(records, position)
         if stored_epoch != (epoch if has_one_epoch else epochs.epoch_of(base_offset + last_offset_delta)):
             doubted.append(next_offset)

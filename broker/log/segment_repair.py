@@ -81,10 +81,12 @@ class NewSegment:
             self.size_bytes += self.disk.append(self._path, buffers)
 
     def certain_damage(self) -> Sequence[Damage]:
-        """The damage of the old file, without the intact batches whose offsets nothing confirms or contradicts."""
+        """Returns the damage of the old file, without intact batches that were only doubted because of their offsets.
+
+        Nothing confirms or contradicts the offsets of these batches."""
         known = self.old.damage
         found = SegmentCheck(self.expected, trusts_gaps=True).run(self.disk)
-        # Otherwise, such a batch overlaps later ones.
+        # If the damage is not inside the known one, a doubted batch overlaps later ones.
         is_inside = all(
             any(outer.position <= each.position and each.end_position <= outer.end_position for outer in known)
             for each in found
@@ -105,7 +107,7 @@ class NewSegment:
         disk.sync_directory(self._log.directory)
 
     def _keep_end_offset(self) -> None:
-        """Segments must join. If the last offsets have no records, a batch without records stands for them."""
+        """Append an empty batch if the last offsets have no records, so that the segment joins the next one."""
         end_offset, last_offset = self.old.base_offset, self.expected.end_offset - 1
         for _, header in scan_headers(self.disk, self._path, 0, self.size_bytes):
             end_offset = header.next_offset
@@ -147,14 +149,14 @@ def looks_compacted(disk: Disk, path: str, base_offset: int, size_bytes: int) ->
 
 
 class DamageFilling:
-    """Appends the batches of one damage to the new file. Several replicas may each have some of them.
+    """Fills one damaged range: appends its batches to the new file. Several replicas may each have some of them.
 
     A compacted log only takes batches that it recognizes in its damaged bytes. Any other one could bring back a record
     that this replica has removed together with its tombstone or marker."""
 
     def __init__(self, new: NewSegment, damage: Damage, log_start_offset: int) -> None:
         self.damage = damage
-        # From where batches are needed. Deleted records are not.
+        # The offset from which batches are needed. Deleted records are not needed.
         self.next_offset = max(damage.start_offset, log_start_offset)
         self._new = new
         self._written_end_offset = damage.start_offset

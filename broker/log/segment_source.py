@@ -1,7 +1,7 @@
-"""Closed segments of a log, for copies to another place (KIP-405).
+"""Closed segments of a log, as the source of remote segments (KIP-405).
 
-`SegmentSource` describes a segment. Its files are opened before the copy begins, so that the copy can be completed even
-if retention deletes the segment in the meantime. Compacted logs must not be copied: their segments change.
+`SegmentSource` describes a segment. Its files are opened before the upload begins, so that the upload can be completed
+even if retention deletes the segment in the meantime. Compacted logs must not be copied: their segments change.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def epochs_between(epochs: LeaderEpochs, start_offset: int, end_offset: int) -> 
 
 
 class OpenSegment:
-    """The files of a segment while it is copied. `read` and `read_indexes` may run on any thread, one at a time."""
+    """The files of a segment while it is uploaded. `read` and `read_indexes` may run on any thread, one at a time."""
 
     def __init__(
         self, source: SegmentSource, restore_producers: Callable[[Disk], ProducerStates], leader_epochs: bytes

@@ -44,7 +44,9 @@ class StoredSlices:
         return stored
 
     def before_removal(self, paths: Set[str]) -> None:
-        """These files are about to be removed or replaced. All slices of a file share one descriptor."""
+        """Let the slices of these files hold them open, before they are removed or replaced.
+
+        All slices of a file share one descriptor."""
         affected = [stored for stored in self._read_by_path() if stored.path in paths]
         held = {path: self.disk.hold(path) for path in sorted({stored.path for stored in affected})}
         for stored in affected:
@@ -70,7 +72,7 @@ class StoredSlice:
         self.path = path
         self.position = position
         self._size = size_bytes
-        # Only `StoredSlices` changes these.
+        # Only `StoredSlices` changes `held` and `is_lost`.
         self.held: HeldFile | None = None
         self.is_lost = False
 

@@ -11,7 +11,7 @@ A log gets no such entry
 
 - if its directory has no creation id, because an earlier version made it
 - after it began again at another offset, until the next checkpoint: only the journal knows what came before
-- while a backup copies the files: the journal in the copy is newer than the segments
+- while a backup copies the files: the journal in the backup is newer than the segments
 - after a failed sync, which may have dropped other records of the segments
 
 The first entry after a start or a truncation must be in the journal before the records are acknowledged. Without the
@@ -64,16 +64,16 @@ class SegmentSync:
         self._sync_failure = sync_failure
         self._sync_failed = sync_failed
         self._disk = Disk(disk.filesystem, 1)
-        self._paths: deque[tuple[str, bool]] = deque()  # whether it is a directory
-        # The end in the last entry of the journal. -1: it has none.
+        self._paths: deque[tuple[str, bool]] = deque()  # (path, whether it is a directory)
+        # The end offset in this log's last SYNCED entry. -1: the journal has none.
         self._entry_end = -1
         self._synced_end = 0
         self._named_segment = -1
-        # Who returns from `run` relies on the records of all earlier calls of `add`.
+        # Held during a sync: when `run` returns, the records of all earlier calls of `add` must be durable.
         self._running = threading.Lock()
 
     def add(self, segments: LogSegments, recovery_point: int, end_offset: int) -> None:
-        """The next `run` makes all records below `end_offset` durable."""
+        """Queue files for the next `run`, which then makes all records below `end_offset` durable."""
         if end_offset == self._synced_end:
             return
         unsynced = segments[segments.index_of(max(recovery_point, self._synced_end)) :]
@@ -85,13 +85,13 @@ class SegmentSync:
         self._synced_end = end_offset
 
     def enter(self, segments: LogSegments, end_offset: int) -> bool:
-        """The journal gets an entry for all records below `end_offset`. Returns whether it is optional."""
+        """Record that the journal gets a SYNCED entry up to `end_offset`. Returns whether it is optional."""
         is_optional = segments[0].base_offset <= self._entry_end
         self._entry_end = end_offset
         return is_optional
 
     def run(self) -> None:
-        """Raises StorageError."""
+        """Sync the files that `add` has queued. Raises StorageError."""
         with self._running:
             self._sync()
 
@@ -131,8 +131,10 @@ class SegmentSync:
 
 @dataclass(slots=True)
 class SyncedLog:
-    """The segments must have all records from `start_offset` to `end_offset`. Retention may have deleted those before
-    them without a sync. Entries with a lower `sequence` do not matter any more."""
+    """What the journal requires of a log's segments, see `SyncedLogs`.
+
+    The segments must have all records from `start_offset` to `end_offset`. Retention may have deleted those before them
+    without a sync. Entries with a lower `sequence` do not matter any more."""
 
     sequence: int = 0
     start_offset: int = 0

@@ -63,7 +63,7 @@ class EarlierRecords:
 
     @classmethod
     def decode(cls, end_offset: int, data: bytes) -> EarlierRecords:
-        """Raises CorruptionError."""
+        """Decode the payload of a CONTINUED journal entry. Raises CorruptionError."""
         source = f"the journal's entry about offset {end_offset}"
         epochs_end = _SIZE.size + _SIZE.unpack_from(data)[0]
         epochs = LeaderEpochs.decode(data[_SIZE.size : epochs_end], source)

@@ -42,7 +42,8 @@ GIVE_UP = (
     "stop this node and restore the files, or delete the partition's directory to give up its records (they are "
     "copied again if other replicas have them)"
 )
-# Without the creation id, the directory counts as one that was put back. Nothing then says what it should contain.
+# Advice for the operator. Without the creation id, the directory counts as one that was put back, so nothing says what
+# it should contain.
 GIVE_UP_OR_KEEP = (
     f"{GIVE_UP}, or copy it to another place and remove the line creation_id from its partition.metadata, to continue "
     "with the records that are left"
@@ -100,11 +101,11 @@ def fingerprint(header: BatchHeader) -> int:
 class LaterSegments(Enum):
     """What recovery does with valid records that do not continue those before them."""
 
-    # The journal has all acknowledged records above the recovery point.
+    # Remove them: the journal has all acknowledged records above the recovery point.
     REMOVE = auto()
-    # No crash explains it: change nothing, and raise MissingRecords.
+    # Change nothing, and raise MissingRecords: no crash explains the gap.
     REFUSE = auto()
-    # A power failure took records that were not synced, or an operator accepts the loss.
+    # Keep them outside the log: a power failure took records that were not synced, or an operator accepts the loss.
     SET_ASIDE = auto()
 
 
@@ -143,7 +144,9 @@ class UnsyncedTail:
         self._later = segments[first + 1 :]
 
     def verify(self, later_segments: LaterSegments, synced_end_offset: int = 0) -> None:
-        """Raises MissingRecords. Raises CorruptionError if valid records end before `synced_end_offset`."""
+        """Verify the batches above the recovery point, and cut the log before the first invalid one.
+
+        Raises MissingRecords. Raises CorruptionError if valid records end before `synced_end_offset`."""
         self._producers.drop_above(self._recovery_point)
         self.leader_epochs.truncate_from_end(self.end_offset)
         self._producers.load(self.segments, self.end_offset)
@@ -283,7 +286,9 @@ class UnsyncedTail:
         return name
 
     def _give_up(self, segments: list[Segment], later_segments: LaterSegments, *, is_damaged: bool) -> None:
-        """These segments come after an invalid batch or a gap, or a truncation left them over."""
+        """Remove or set aside segments that follow an invalid batch or a gap, or that a truncation left over.
+
+        May raise MissingRecords instead, see `LaterSegments`."""
         has_records = any(segment.size_bytes for segment in segments)
         is_gap = segments[0].base_offset > self.end_offset and (
             is_damaged or self.end_offset > self.segments[0].base_offset

@@ -112,8 +112,8 @@ def validate(
 
     Raises BatchTooLarge if it exceeds `limits`. By default, `ON_LOOP` applies to batches of clients.
 
-    Hot: runs for every produced batch. The usual batch is not copied. The header is unpacked once, and functions are
-    only called for special cases."""
+    Hot path: runs for every produced batch. The usual batch is not copied. The header is unpacked once, and functions
+    are only called for special cases."""
     if limits is None:
         limits = ON_LOOP if origin is AppendOrigin.CLIENT else _NONE
     if len(records) < RECORD_BATCH_HEADER_SIZE or records[16] != 2:
