@@ -29,10 +29,12 @@ def deletion_target(log: PartitionLog, offset: int, high_watermark: int) -> int:
 
 
 class RecordDeletions:
-    """Deletes the records before an offset. `least_log_start` returns the lowest log start offset of all live replicas.
-    `on_moved` is called when that of this replica has moved.
+    """The record deletions (DeleteRecords) of one partition.
 
     A deletion is complete when it is durable on this node and every live replica has moved its log start offset.
+
+    `least_log_start` returns the lowest log start offset of all live replicas. `on_moved` is called when that of this
+    replica has moved.
     """
 
     def __init__(
@@ -53,7 +55,7 @@ class RecordDeletions:
 
     async def delete_everywhere(self, offset: int, timeout_ms: int) -> int:
         """Delete the records of all replicas, see `Partition.delete_records_before`."""
-        # Also if the log already starts there: an earlier request may have moved it without being durable yet.
+        # Do this even if the log already starts there: an earlier request may have moved it without being durable yet.
         await self.advance_log_start(offset)
         self._on_moved()
         try:
@@ -106,7 +108,9 @@ class RecordDeletions:
         return self._least_log_start()
 
     def check_replicas(self) -> None:
-        """A follower has fetched, or its broker may have failed: complete the deletions that waited for it."""
+        """Complete the deletions that all live replicas have made.
+
+        Call it when a follower has fetched or may have failed."""
         if self._unreplicated:
             least = self._least_log_start()
             for done, offset in self._unreplicated.items():

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from millstream.broker.log import FullTruncation, Truncation
 
-# Both have the same three steps, see broker/log/truncation.py.
+# The steps of either kind of truncation. Both have the same three, see broker/log/truncation.py.
 TruncationSteps = Truncation | FullTruncation
 
-# The metadata has no unclean elections at this metadata.version, so any truncation may be accepted.
+# The `unclean_leader_epoch` that accepts any truncation, for a metadata.version that does not record unclean elections.
 ANY_EPOCH = 2**31 - 1
 
 

@@ -26,7 +26,9 @@ class Writable(Protocol):
 
 
 class GroupCommit:
-    """Each waiter runs once: when the appends of its iteration are durable, or when the journal has failed.
+    """Writes the appends of each event-loop iteration together, and resumes the requests that wait for them.
+
+    Each waiter runs once: when the appends of its iteration are durable, or when the journal has failed.
 
     The waiter does not learn which of the two happened. It checks the `Promise` of each partition."""
 
@@ -35,10 +37,11 @@ class GroupCommit:
     def __init__(self, durability: Durability, end_of_iteration: EndOfIteration) -> None:
         self._durability = durability
         self._end_of_iteration = end_of_iteration
-        # Of this iteration.
+        # The partitions to write and the waiters of this iteration.
         self._to_write: list[Writable] = []
         self._waiters: _Waiters = []
-        # Of earlier iterations. With `flush=interval`, an iteration may be acknowledged before an older one.
+        # The waiters of earlier iterations. With `flush=interval`, an iteration may be acknowledged before an older
+        # one.
         self._by_iteration: dict[int, _Waiters] = {}
         self._count = 0
 
@@ -47,13 +50,13 @@ class GroupCommit:
         return len(self._waiters) + sum(map(len, self._by_iteration.values()))
 
     def schedule_write(self, partition: Writable) -> None:
-        """Call `partition.write_out` at the end of this iteration. Hot."""
+        """Call `partition.write_out` at the end of this iteration. Hot path."""
         if not self._to_write and not self._waiters:
             self._end_of_iteration.add(self.write_out)
         self._to_write.append(partition)
 
     def when_durable(self, waiter: Callable[[], None]) -> None:
-        """Run `waiter` once everything appended so far is durable, or the journal has failed. Hot."""
+        """Run `waiter` once everything appended so far is durable, or the journal has failed. Hot path."""
         if not self._to_write and not self._waiters:
             self._end_of_iteration.add(self.write_out)
         self._waiters.append(waiter)
@@ -74,7 +77,7 @@ class GroupCommit:
         self._durability.wake()
 
     def end_all(self) -> None:
-        """The journal failed: resume every request whose appends are written."""
+        """Resume every request whose appends are written, because the journal has failed."""
         for iteration in tuple(self._by_iteration):
             self._resume(iteration)
 

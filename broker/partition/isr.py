@@ -56,7 +56,7 @@ class FollowerProgress:
     session: FollowerSession | None = None
 
     def fetched(self, fetch_offset: int, leader_end_offset: int, now_ms: int) -> None:
-        """The follower fetched from `fetch_offset` while the leader's log ended at `leader_end_offset`."""
+        """Record a fetch from `fetch_offset`, at a time when the leader's log ended at `leader_end_offset`."""
         if fetch_offset >= leader_end_offset:
             self.caught_up_ms = now_ms
         elif self.last_leader_end_offset != UNKNOWN_OFFSET and fetch_offset >= self.last_leader_end_offset:
@@ -67,7 +67,7 @@ class FollowerProgress:
         self.last_leader_end_offset = leader_end_offset
 
     def leader_appended(self, former_end_offset: int, now_ms: int) -> None:
-        """The leader appended at `former_end_offset`. A follower that had everything before was caught up until now."""
+        """Record an append at `former_end_offset`. A follower that had everything before it was caught up until now."""
         if self.end_offset >= former_end_offset:
             self.caught_up_ms = now_ms
 
@@ -75,7 +75,7 @@ class FollowerProgress:
         return self.end_offset >= leader_end_offset or now_ms - self.caught_up_ms <= lag_time_max_ms
 
     def keeps_up(self, leader_end_offset: int, now_ms: int, lag_time_max_ms: int) -> bool:
-        """Whether it is caught up and still fetching: the condition for a replica outside the isr to join."""
+        """Whether the follower is caught up and still fetching: the condition for a replica outside the isr to join."""
         is_fetching = self.session is not None and self.session.is_in_use
         return is_fetching and self.is_caught_up(leader_end_offset, now_ms, lag_time_max_ms)
 

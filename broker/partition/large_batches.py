@@ -22,7 +22,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
 
-# Each connection limits the bytes of its requests. This limit covers batches whose connections were closed meanwhile.
+# Limit of the bytes that wait for validation. Each connection limits the bytes of its own requests, so this limit
+# covers batches whose connections were closed meanwhile.
 WAITING_BYTES_MAX = 1024 * 1024 * 1024
 
 # Called on the event loop with the result, or the error that refused the batch.
@@ -37,7 +38,9 @@ class _Waiting(NamedTuple):
 
 
 class LargeBatches:
-    """Call `append` and `stop` on the event loop's thread."""
+    """The queue of large batches, and of the first batches of new logs.
+
+    Call `append` and `stop` on the event loop's thread."""
 
     def __init__(self, directory_sync: LogDirectorySync, *, clock: Clock, loop: asyncio.AbstractEventLoop) -> None:
         self._directory_sync = directory_sync
@@ -47,7 +50,7 @@ class LargeBatches:
         self._drainer = Drainer("large-batches", self._drain, loop=loop)
 
     def must_append(self, partition: Partition) -> bool:
-        """Whether a batch of any size must come here, because the log is new."""
+        """Whether batches of any size must go through this queue, because the log's new directory is not synced yet."""
         log = partition.log
         return bool(log.new_files.paths) and self._directory_sync.is_pending(log)
 

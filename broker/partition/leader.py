@@ -154,8 +154,8 @@ class LeaderRole:
         self._counted = [
             follower for node_id, follower in self.followers.items() if node_id in maximal or node_id in self._joining
         ]
-        # Replicas that are being added do not count yet. Otherwise a single replica would refuse writes until its copy
-        # is in sync.
+        # Replicas that are being added do not count yet. Otherwise a single replica would refuse writes until the new
+        # replica has caught up.
         former = [node_id for node_id in self.replicas if node_id not in self._adding_replicas]
         machine_count = self._host.machine_count
         minimum = rules.effective_min_isr(self._log.config.min_insync_replicas, machine_count(former))
@@ -174,11 +174,11 @@ class LeaderRole:
     # --- progress ----------------------------------------------------------------------------------------------
 
     def became_durable(self, end_offset: int) -> bool:
-        """The log is durable up to `end_offset`. Returns True if the high watermark moved."""
+        """Record that the log is durable up to `end_offset`. Returns True if the high watermark moved."""
         self.durable_end_offset = end_offset
         if self._counted or self.under_min_isr:
             return self.advance_high_watermark()
-        return self.committed.advance(end_offset)  # without followers, in fewer calls
+        return self.committed.advance(end_offset)  # fast path for a partition without followers
 
     def advance_high_watermark(self) -> bool:
         if self.under_min_isr:
@@ -273,7 +273,7 @@ class LeaderRole:
         return True
 
     def refused(self, proposal: Proposal) -> None:
-        """The controller refused `proposal` for good."""
+        """Drop `proposal`, which the controller has refused for good."""
         if self.proposal == proposal:
             self.proposal = None
             self.isr_or_config_changed()

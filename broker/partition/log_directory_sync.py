@@ -22,12 +22,12 @@ from millstream.wal import Filesystem, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
 
-# Logs that are synced together. Their parent directory is synced once for all of them.
+# How many logs are synced together. Their parent directory is synced once for all of them.
 TOGETHER_MAX = 50
 
 
 class LogDirectorySync:
-    """Call `add` and `stop` on the event loop's thread."""
+    """The queue of new logs whose directories must be synced. Call `add` and `stop` on the event loop's thread."""
 
     def __init__(self, filesystem: Filesystem, *, loop: asyncio.AbstractEventLoop) -> None:
         self._filesystem = filesystem
@@ -73,7 +73,7 @@ class LogDirectorySync:
                     callback()
 
     def _sync(self, names: dict[PartitionLog, tuple[str, ...]]) -> dict[PartitionLog, StorageError | None]:
-        """Runs on the worker thread. Returns the error of each log, or None."""
+        """Sync these files and their directories, on the worker thread. Returns the error of each log, or None."""
         with closing(Disk(self._filesystem, 4)) as disk:
             return _synced(disk, names)
 

@@ -1,7 +1,7 @@
-"""Records that a mirror copies, on the leader and on its followers.
+"""Appends to mirrored partitions, on the leader and on its followers.
 
-No client waits for them. So they are synced on a thread before the journal refers to them, and no commit of other
-clients contains a large sync:
+No client waits for these records. So they are synced on a thread before the journal refers to them, and no commit of
+other clients contains a large sync:
 
     append ──> sync ──> journal ──> durable
 """
@@ -20,7 +20,7 @@ from millstream.wal import StorageError
 
 
 class MirroredHost(WriterHost, Protocol):
-    """What the records need from their node. `PartitionTable` implements it."""
+    """What `MirroredRecords` needs from its node. `PartitionTable` implements it."""
 
     def schedule_write(self, partition: Partition) -> None: ...
 
@@ -63,7 +63,7 @@ class MirroredRecords:
 
     @property
     def needs_sync(self) -> bool:
-        """Whether the journal will only refer to what was appended, because it is large."""
+        """Whether the appended records are so large that the journal will only refer to them, after a `sync`."""
         return self._unjournalled_bytes >= SEGMENT_ONLY_BYTES_MIN and self._host.references() is not None
 
     def unsynced_range(self) -> UnsyncedRange | None:

@@ -13,7 +13,9 @@ NO_DEADLINE = 2**63 - 1
 
 
 class OffsetWaiters:
-    """`progress` never decreases. Each waiter runs once: with NONE when its offset is reached, or with an error."""
+    """Callbacks that wait until `progress` reaches their offset.
+
+    `progress` never decreases. Each waiter runs once: with NONE when its offset is reached, or with an error."""
 
     __slots__ = ("_queue", "progress")
 

@@ -42,13 +42,13 @@ logger = logging.getLogger(__name__)
 
 # The leader epoch of requests that do not have one (KIP-320): old versions, and clients that do not check it.
 NO_LEADER_EPOCH = -1
-# acks=all
+# The value of `acks` for acks=all.
 ALL_REPLICAS = -1
 
 
 class Partition:
     def __init__(self, log: PartitionLog, host: PartitionHost, *, high_watermark: int | None = None) -> None:
-        """`high_watermark`: the checkpointed one, if there is one."""
+        """`high_watermark` is the value from the checkpoint file, if there is one."""
         self.log = log
         self.topic = log.topic
         self.topic_id = log.topic_id
@@ -58,7 +58,7 @@ class Partition:
         self._belongs_to_broker = is_internal(log.topic)
         # The mirror that copies this partition from another cluster. Empty for an ordinary partition.
         self.mirror = ""
-        # Either of them. The produce path reads only this.
+        # Whether only a coordinator or a mirror may write. The produce path reads only this flag.
         self._refuses_clients = self._belongs_to_broker
         # At most one of the two roles is set. `leading` is a plain attribute because the produce path reads it often.
         self.leading: LeaderRole | None = None
@@ -169,7 +169,7 @@ class Partition:
         self._belongs_to_broker = self._refuses_clients = True
 
     def mirrored_by(self, mirror: str) -> None:
-        """From now on only this mirror may write. Empty: it is an ordinary partition."""
+        """Let only this mirror write from now on. An empty name makes this an ordinary partition."""
         self.mirror = mirror
         self._refuses_clients = self._belongs_to_broker or bool(mirror)
 
@@ -185,7 +185,7 @@ class Partition:
     def append_plain(self, data: bytes, start: int, end: int, now_ms: int, acks: int) -> int:
         """Fast path of `append` for a client's batch, which is `data[start:end]`.
 
-        Returns the base offset, or NOT_PLAIN without side effects if the caller must use `append`. Hot."""
+        Returns the base offset, or NOT_PLAIN without side effects if the caller must use `append`. Hot path."""
         role = self.leading
         if role is None or self._refuses_clients or self._failure or (role.under_min_isr and acks == ALL_REPLICAS):
             return NOT_PLAIN
@@ -260,7 +260,7 @@ class Partition:
                 self._write_soon()
 
     def append_failed(self) -> None:
-        """The log refuses records until `write_out` has reported the error, so make sure that it runs."""
+        """Schedule `write_out` after a failed append. The log refuses records until that has reported the error."""
         if not self.log.failure:
             self._write_soon()
 
@@ -295,7 +295,9 @@ class Partition:
             self.following.stored()
 
     def _write_failed(self, error: StorageError) -> None:
-        """The log dropped the records that it could not write. Waiting requests fail; the next append tries again."""
+        """Fail the waiting requests after the log has dropped records that it could not write.
+
+        The next append tries again."""
         if self._writer.write_failed(error):
             self._host.write_failed(self, error)
         if self.leading is not None:
@@ -304,7 +306,7 @@ class Partition:
             self.following.stored()
 
     def fail(self, reason: str) -> None:
-        """The journal failed. Until a restart, nothing more is acknowledged here. Reads continue."""
+        """Acknowledge nothing more until a restart, because the journal has failed. Reads continue."""
         self._failure = reason
         self._deletions.fail(ErrorCode.KAFKA_STORAGE_ERROR, reason)
         if self.leading is not None:
@@ -330,7 +332,7 @@ class Partition:
     def replica_fetched(
         self, node_id: int, fetch_offset: int, *, log_start_offset: int, broker_epoch: int, session: FollowerSession
     ) -> None:
-        """The replica on `node_id` has every record below `fetch_offset` on its disk. Raises KafkaError."""
+        """Record that the replica on `node_id` has every record below `fetch_offset` on its disk. Raises KafkaError."""
         role = self._leader()
         now_ms = self._host.clock.monotonic_ms()
         if role.fetched(
@@ -342,7 +344,9 @@ class Partition:
             self._host.isr_change_proposed(self)
 
     def isr_change_answered(self, proposal: Proposal, assigned: PartitionImage | None) -> None:
-        """The controller answered a proposal. `assigned` is the new state, or None if the controller refused it."""
+        """Apply the controller's answer to a proposal.
+
+        `assigned` is the new state, or None if the controller refused it."""
         role = self.leading
         if role is None:
             return
@@ -353,7 +357,7 @@ class Partition:
         self.update_high_watermark()
 
     def config_changed(self) -> None:
-        """`min.insync.replicas` may have changed."""
+        """Update the leader's high watermark, because `min.insync.replicas` may have changed."""
         if self.leading is not None:
             self.leading.isr_or_config_changed()
             self.update_high_watermark()
@@ -387,7 +391,7 @@ class Partition:
         return deletion_target(self.log, offset, self.high_watermark)
 
     def delete_below(self, offset: int) -> None:
-        """The records before `offset` were deleted in the whole cluster. Does nothing if this replica lags behind."""
+        """Delete the records before `offset`, as the whole cluster has. Does nothing if this replica lags behind."""
         if self.log.log_start_offset < offset <= self.high_watermark and not self.is_truncating:
             self._deletions.delete_here(offset)
 
@@ -426,7 +430,7 @@ class Partition:
         logger.error("%s", log.failure)
 
     def log_truncated(self) -> None:
-        """The log was truncated. That is not durable yet."""
+        """Adjust the offsets after the log was truncated. The truncation is not durable yet."""
         log = self.log
         self._writer.log_truncated()
         self._high_watermark = max(min(self._high_watermark, log.log_end_offset), log.log_start_offset)
@@ -443,7 +447,9 @@ class Partition:
         return self._host.may_lose_records
 
     def leader_lacks_records(self) -> None:
-        """This replica has committed records that its leader lacks, and the leader has committed no others since."""
+        """Report that this replica has committed records that its leader lacks.
+
+        The leader has committed no others since."""
         self._host.follower_is_ahead(self)
 
     # --- reading -----------------------------------------------------------------------------------------------
@@ -463,7 +469,9 @@ class Partition:
         return start_offset if start_offset < local <= end_offset else local
 
     def remote_range_changed(self, start_offset: int | None, end_offset: int) -> None:
-        """Object storage has the records from `start_offset` to `end_offset`, exclusive. None if it has none."""
+        """Record that object storage has the records from `start_offset` to `end_offset`, exclusive.
+
+        `start_offset` is None if it has none."""
         self._remote_range = None if start_offset is None else (start_offset, end_offset)
 
     @property
@@ -509,7 +517,8 @@ class Partition:
             )
         except KafkaError as error:
             if error.code is ErrorCode.CORRUPT_MESSAGE and (self.leading is None or self.leading.followers):
-                # Clients retry after this error, so they wait for the repair. The other one would end many programs.
+                # Clients retry after KAFKA_STORAGE_ERROR, so they wait for the repair. CORRUPT_MESSAGE would end many
+                # programs.
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.message) from error
             raise
         log_start_offset = log.log_start_offset if self._remote_range is None else self.log_start_offset
@@ -527,7 +536,7 @@ class Partition:
 
     @property
     def committed_bytes(self) -> int:
-        """Grows with the high watermark. Only the difference of two readings has a meaning."""
+        """A byte counter that grows with the high watermark. Only the difference of two readings has a meaning."""
         return self._writer.committed_bytes.count
 
     @property
@@ -546,13 +555,13 @@ class PartitionHost(LeaderHost, WriterHost, Protocol):
         """Call `write_out` at the end of this event-loop iteration."""
 
     def write_failed(self, partition: Partition, error: StorageError) -> None:
-        """The disk refused the appended records. The next append may succeed."""
+        """Report that the disk refused the appended records. The next append may succeed."""
 
     def run_truncation(self, partition: Partition, steps: TruncationSteps) -> None:
         """Run the steps of a truncation and report them to `partition`. Its journal entry is durable."""
 
     def truncation_finished(self, partition: Partition) -> None:
-        """`partition` may lead again."""
+        """Report that a truncation is durable, so that `partition` may lead again."""
 
     def isr_change_proposed(self, partition: Partition) -> None:
         """Send the leader's proposal to the controller."""
@@ -562,4 +571,4 @@ class PartitionHost(LeaderHost, WriterHost, Protocol):
         """Whether acknowledged records may be lost in a power failure, see the setting `flush`."""
 
     def follower_is_ahead(self, partition: Partition) -> None:
-        """`partition` can replace its leader. Report that to the controller."""
+        """Report to the controller that `partition` has records that its leader lacks, and can replace it."""

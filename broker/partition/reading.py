@@ -10,7 +10,7 @@ from typing import Generic, Protocol, TypeVar
 
 from millstream.broker.log import ReadResult
 
-# A partition. This module cannot import its class.
+# Stands for `Partition`. This module cannot import that class.
 P = TypeVar("P")
 
 
@@ -75,7 +75,7 @@ class WaitingReaders(Generic[P]):
             on_progress(self._partition)
 
     def high_watermark_moved(self) -> None:
-        """Hot: once for each partition of a group commit."""
+        """Notify consumers and followers. Hot path: runs once for each partition of a group commit."""
         if self._on_progress:
             self.notify_consumers()
         for reader in self._replicas:

@@ -35,9 +35,9 @@ class RemoteRecords(Protocol):
     async def read(
         self, partition: Partition, offset: int, *, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
     ) -> RemoteBatches:
-        """Raises KafkaError."""
+        """Read whole batches from `offset` on. Raises KafkaError."""
         ...
 
     async def offset_for_timestamp(self, partition: Partition, timestamp: int) -> TimestampOffset | None:
-        """Returns the first copied record whose timestamp is at least `timestamp`. Raises KafkaError."""
+        """Returns the first remote record whose timestamp is at least `timestamp`. Raises KafkaError."""
         ...

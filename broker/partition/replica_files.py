@@ -30,12 +30,15 @@ logger = logging.getLogger(__name__)
 
 
 class ReplicaFiles:
-    """`high_watermarks`: those that the former run of this node wrote."""
+    """Tracks which replicas of this node have lost records, and reports them for the controller.
+
+    `high_watermarks`: those that the former run of this node wrote."""
 
     def __init__(self, logs: LogManager, node_id: int, high_watermarks: Mapping[TopicIdPartition, int]) -> None:
         self._logs = logs
         self._node_id = node_id
-        # A directory that was put back may lack what the node has copied since. That may be newer than the checkpoint.
+        # A directory that was put back may lack what the node has replicated since. That may be newer than the
+        # checkpoint.
         ends = {key: max(end, high_watermarks.get(key, 0)) for key, end in logs.replaced_ends.items()}
         expected = {**high_watermarks, **ends}
         # The offset up to which each replica that lost records had them.
@@ -52,7 +55,7 @@ class ReplicaFiles:
     # --- changes ---------------------------------------------------------------------------------------------------
 
     def assigned(self, topic: TopicImage, assigned: PartitionImage) -> None:
-        """The metadata of a partition has changed. This node has a replica of it."""
+        """Apply the changed metadata of a partition that has a replica on this node."""
         key = (topic.topic_id, assigned.partition)
         if assigned.leader == NO_LEADER or (assigned.leader == self._node_id and self.must_wait(topic, assigned)):
             self._leaderless[key] = assigned.leader_epoch
@@ -62,7 +65,7 @@ class ReplicaFiles:
             self.lost.pop(key, None)
 
     def forget(self, key: TopicIdPartition) -> None:
-        """The replica was deleted, or moved to another broker."""
+        """Forget a replica that was deleted, or moved to another broker."""
         self.missing.discard(key)
         self._leaderless.pop(key, None)
         self.lost.pop(key, None)
@@ -85,7 +88,7 @@ class ReplicaFiles:
                 self.forget(key)
 
     def follower_is_ahead(self, key: TopicIdPartition, leader_epoch: int) -> bool:
-        """This replica has committed records that its leader lacks. Returns False if that was known."""
+        """Record that this replica has committed records that its leader lacks. Returns False if that was known."""
         is_new = self._ahead.get(key) != leader_epoch
         self._ahead[key] = leader_epoch
         return is_new
@@ -106,14 +109,15 @@ class ReplicaFiles:
         return assigned.leader == self._node_id and key in self.lost and not is_accepted
 
     def high_watermarks(self, current: dict[TopicIdPartition, int]) -> dict[TopicIdPartition, int]:
-        """What the next checkpoint stores: the `current` ones, and the evidence of what was lost."""
+        """Returns the high watermarks to checkpoint: `current`, but the former ones of replicas that lost records."""
         return current | self.lost
 
     def reports_at_start(self, image: MetadataImage) -> dict[TopicIdPartition, ReplicaReport]:
         """The replicas that have all acknowledged records according to `image`, but not on the disk."""
         own = image.brokers.get(self._node_id)
         if own is not None and not own.fenced:
-            # The controller knows them. Replicas that it has assigned or elected since are being created.
+            # The controller already knows what this broker has lost. Replicas that it has assigned or elected since are
+            # being created.
             return self.reports(image)
         return {
             (topic.topic_id, assigned.partition): ReplicaReport(state, assigned.leader_epoch)
@@ -145,7 +149,7 @@ class ReplicaFiles:
         return found
 
     def _state(self, topic: TopicImage, assigned: PartitionImage) -> ReplicaState | None:
-        """Returns None if it is not known yet, or does not matter because there is no other replica."""
+        """Returns the state of a replica's files. None if it is not known yet, or if there is no other replica."""
         key, name = (topic.topic_id, assigned.partition), (topic.name, assigned.partition)
         if len(assigned.replicas) == 1 or self._logs.will_reopen(*name):
             return None

@@ -58,7 +58,7 @@ class ReplicaLogs:
         self._is_starting = True
         # Logs that are created, but not ready: the disk may refuse one of the steps.
         self._unfinished: set[TopicIdPartition] = set()
-        # New directories of replicas whose former one is missing.
+        # Replicas whose directory was missing, and whose new creation id must be written to the checkpoint files.
         self._to_name: list[TopicIdPartition] = []
 
     def open(
@@ -136,16 +136,18 @@ class ReplicaLogs:
             self._named.pop(key, None)
 
     def _journal_restart(self, log: PartitionLog) -> None:
-        """This node had the replica before, but its directory is missing: a crash right after creation, or a lost
-        directory.
+        """Journal a RESTARTED entry for a replica that this node had before, but whose directory was missing.
 
-        The journal may still have entries of its former records. They must not be replayed over new ones."""
+        The cause is a crash right after creation, or a lost directory. The journal may still have entries of its former
+        records. They must not be replayed over new ones."""
         payload = journal_entries.encode_restarted(log.topic_id, log.partition, log.log_start_offset, log.creation_id)
         key = (log.topic_id, log.partition)
         self._durability.append_durably(journal_entries.RESTARTED, payload, partial(self._name_directory, key))
 
     def _name_directory(self, key: TopicIdPartition) -> None:
-        """The journal names the new directory of this replica, if there is a journal."""
+        """Write the creation id of this replica's new directory to the checkpoint files, at the end of this iteration.
+
+        The journal already has that id, if there is a journal."""
         if not self._to_name:
             self._end_of_iteration.add(self._name_directories)
         self._to_name.append(key)
@@ -155,7 +157,9 @@ class ReplicaLogs:
         self._logs.name_directories(keys)
 
     def delete(self, log: PartitionLog, now_ms: int) -> None:
-        """The metadata already confirmed the deletion; if the disk fails here, the next start finds a stray log."""
+        """Delete the log of a replica.
+
+        The metadata has already confirmed the deletion. If the disk fails here, the next start finds a stray log."""
         key = (log.topic_id, log.partition)
         try:
             self._logs.delete(log, now_ms)
@@ -166,7 +170,9 @@ class ReplicaLogs:
             logger.error("%s is deleted, but its files stay until the next start: %s", log, error)
 
     def forget_offline(self, topic: TopicImage, assigned: PartitionImage, now_ms: int) -> None:
-        """The replica was deleted or moved. If it was offline, the journal has kept its entries until now."""
+        """Delete or set aside an offline replica that was deleted or moved.
+
+        The journal has kept its entries until now."""
         if not self.offline.forget(topic, assigned.partition):
             return
         key = (topic.topic_id, assigned.partition)
@@ -182,7 +188,7 @@ class ReplicaLogs:
             logger.error("%s is gone, but the journal keeps its entries until the next start: %s", name, error)
 
     def set_aside_strays(self, assigned: Container[TopicIdPartition]) -> None:
-        """At the end of the start: replicas on disk that the metadata does not assign to this node any more."""
+        """Set aside the replicas on disk that the metadata no longer assigns to this node, at the end of the start."""
         self._logs.set_aside_strays(assigned)
         self._files.forget_all_but(assigned)
         self._is_starting = False
@@ -199,7 +205,7 @@ class OfflineReplicas:
     """Replicas of this node whose log could not be opened."""
 
     def __init__(self) -> None:
-        # By topic name and index, and by topic id and index.
+        # Each replica has two entries: by topic name and index, and by topic id and index.
         self._found: dict[tuple[str | bytes, int], _Offline] = {}
 
     def __contains__(self, partition: tuple[str | bytes, int]) -> bool:
@@ -225,7 +231,7 @@ class OfflineReplicas:
             logger.warning("partition %s-%d is online again", topic.name, index)
 
     def forget(self, topic: TopicImage, index: int) -> bool:
-        """Returns whether the replica was offline."""
+        """Remove a replica from the offline ones. Returns whether it was offline."""
         self._found.pop((topic.name, index), None)
         return self._found.pop((topic.topic_id, index), None) is not None
 
@@ -255,12 +261,12 @@ def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
 
 
 def _sync_at_first_write(log: PartitionLog) -> None:
-    """Without a worker, the first write syncs the log's directory entries."""
+    """The default of `on_opened`: does nothing. Without a worker, the first write syncs the directory entries."""
 
 
 def _open_later(key: TopicIdPartition) -> None:
-    """Used until `on_named` is set."""
+    """The default of `on_named`: does nothing."""
 
 
 def _ignore_durable() -> None:
-    """Nothing waits for this entry: the metadata log has already acknowledged the deletion."""
+    """A journal callback that does nothing: the metadata log has already acknowledged the deletion."""

@@ -64,7 +64,7 @@ class PartitionTable:
         high_watermarks: Mapping[TopicIdPartition, int] | None = None,
         may_lose_records: bool = False,
     ) -> None:
-        """`high_watermarks`: the checkpointed ones.
+        """`high_watermarks` are the values from the checkpoint file.
 
         `may_lose_records`: acknowledged records may be lost in a power failure, see the setting `flush`."""
         self.may_lose_records = may_lose_records
@@ -81,7 +81,7 @@ class PartitionTable:
         )
         self._logs.on_named = self._open_named
         self._group_commit = GroupCommit(durability, end_of_iteration)
-        # Produce requests call these, so they are those of `GroupCommit`, without another call.
+        # These are the bound methods of `GroupCommit`, which saves produce requests a call.
         self.schedule_write = self._group_commit.schedule_write
         self.when_durable = self._group_commit.when_durable
         self.write_out = self._group_commit.write_out
@@ -98,7 +98,8 @@ class PartitionTable:
         # Yields False while a backup copies the files. None if the journal must have all records.
         self._changing_files: Callable[[], AbstractContextManager[bool]] | None = None
         self._on_isr_change: Callable[[Partition], None] = _keep_proposal
-        # This node has lost the controller for so long that others lead. It leads nothing, whatever its image says.
+        # Whether this node has lost the controller for so long that others lead. It then leads nothing, whatever its
+        # image says.
         self._has_resigned_all = False
         self._is_shutting_down = False
 
@@ -218,7 +219,7 @@ class PartitionTable:
                 yield from self.reload_configs(name)
 
     def _mirror_changed(self, partition: Partition) -> None:
-        """The partition may have begun or ceased to be mirrored."""
+        """Update whether the partition is mirrored, and announce a change."""
         was_mirrored = bool(partition.mirror)
         partition.mirrored_by(self._image.mirror_of(partition.topic_id, partition.index))
         if bool(partition.mirror) != was_mirrored:
@@ -235,7 +236,7 @@ class PartitionTable:
             yield
 
     def set_aside_strays(self, image: MetadataImage) -> None:
-        """At the end of the start: replicas on disk that the metadata does not assign to this node any more.
+        """Set aside the replicas on disk that the metadata no longer assigns to this node, at the end of the start.
 
         `image` shows this run of the broker, so it is of this cluster and as new as the start."""
         assigned = {
@@ -272,7 +273,7 @@ class PartitionTable:
             await asyncio.wait(waits)
 
     def resume_roles(self) -> None:
-        """This node reaches the controller again: take the roles that the image assigns."""
+        """Take the roles that the image assigns, because this node reaches the controller again."""
         self._has_resigned_all = False
         self._assign_roles()
 
@@ -354,7 +355,9 @@ class PartitionTable:
         return assigned.unclean_leader_epoch if has_them else ANY_EPOCH
 
     def _restart_catch_up(self, partition: Partition, assigned: PartitionImage) -> None:
-        """The leader changed before this new replica was in sync; see partition_directory.py."""
+        """Delete the log of a new replica and catch up again, because the leader changed before it was in sync.
+
+        See partition_directory.py."""
         topic = self._image.topics_by_id[partition.topic_id]
         if partition.log.log_end_offset:
             logger.info("%s: copying the log again, because its leader is now broker %d", partition, assigned.leader)
@@ -368,7 +371,8 @@ class PartitionTable:
         log = self._logs.open(topic, assigned, self._log_config_of(topic.name), self._image.remote_logs.get(key))
         if log is None:
             return None
-        # The checkpoint shows whether a directory that was put back is old. But it describes the one that replaced it.
+        # The checkpointed high watermark only shows whether a directory that was put back is old. It belongs to the
+        # directory that replaced it.
         high_watermark = None if key in self._put_back else self._high_watermarks.get(key)
         partition = Partition(log, self, high_watermark=high_watermark)
         partitions = self._by_name.setdefault(topic.name, {})
@@ -390,8 +394,9 @@ class PartitionTable:
         return partitions
 
     def _remove_replica(self, partition: Partition) -> None:
-        """The replica moved to other brokers. These have all its records, so waiting requests get
-        NOT_LEADER_OR_FOLLOWER."""
+        """Remove a replica that has moved to other brokers.
+
+        These have all its records, so waiting requests get NOT_LEADER_OR_FOLLOWER."""
         logger.info("%s has no replica here any more", partition)
         partitions = self._by_id[partition.topic_id]
         del partitions[partition.index]
@@ -450,21 +455,21 @@ class PartitionTable:
         return self._group_commit.waiter_count
 
     def fail_all(self, reason: str) -> None:
-        """The journal failed: nothing more is acknowledged. Reads continue."""
+        """Make all partitions stop acknowledging, because the journal has failed. Reads continue."""
         for partition in self:
             partition.fail(reason)
         self._group_commit.end_all()
 
 
 def _end_wait(wait: asyncio.Future[None], error: ErrorCode) -> None:
-    """The records are committed, or this node does not lead the partition any more."""
+    """Complete `wait`: the records are committed, or this node does not lead the partition any more."""
     if not wait.done():
         wait.set_result(None)
 
 
 def _keep_proposal(partition: Partition) -> None:
-    """Used until `on_isr_change` is called. Ignoring a proposal is safe: the in-sync set stays as it is."""
+    """The callback until `on_isr_change` sets one. Ignoring a proposal is safe: the in-sync set stays as it is."""
 
 
 def _report_later() -> None:
-    """Used until `on_report` is called: the next heartbeat reports the replicas."""
+    """The callback until `on_report` sets one. It does nothing: the next heartbeat reports the replicas."""

@@ -19,7 +19,8 @@ logger = logging.getLogger(__name__)
 UNDEFINED = -1
 # How often a follower tries to replace a leader that may lack committed records, before it truncates its log.
 POSSIBLE_LOSS_RETRIES = 6
-# The same for records that are certainly committed, before it asks for help in the log. It never truncates them.
+# How often a follower refuses to truncate records that are certainly committed, before it logs an error for the
+# operator. It never truncates them.
 KNOWN_LOSS_RETRIES = 6
 
 
@@ -37,11 +38,12 @@ def truncate_to_leader(
     log = partition.log
     offset = log.truncation_offset(truncation_offset(log, leader_epoch, leader_end_offset))
     require_accepted(partition, offset, leader_high_watermark)
-    # Only after an unclean election, or when the source of a mirror lacked the records.
+    # Committed records are only truncated after an unclean election, or when the source of a mirror lacked the records.
     is_loss = offset < partition.high_watermark
     if partition.mirror and log.config.compact and offset < log.active.base_offset:
-        # Compaction may have removed older values of keys whose newest ones are truncated. So copy the log again. The
-        # high watermark may be older than the compaction, and only the active segment was certainly not compacted.
+        # Compaction may have removed older values of keys whose newest ones are truncated. So catch up again from the
+        # start of the log. The high watermark may be older than the compaction, and only the active segment was
+        # certainly not compacted.
         offset = log.truncation_offset(log.log_start_offset)
     logger.log(
         logging.ERROR if is_loss else logging.INFO,
@@ -140,7 +142,8 @@ def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: i
 
 # Finds where a log diverges from the leader's, by comparing leader epochs (KIP-101, KIP-595).
 
-# The usual result. It is the field's default object, so the codec can skip it without a comparison.
+# The usual result: the logs do not diverge. It is the field's default object, so the codec can skip it without a
+# comparison.
 NO_DIVERGENCE = PartitionData().diverging_epoch
 
 
@@ -162,7 +165,7 @@ def diverging_epoch(partition: Partition, last_fetched_epoch: int, fetch_offset:
 
 
 def replica_divergence(partition: Partition, last_fetched_epoch: int, fetch_offset: int) -> EpochEndOffset:
-    """The same for a follower. If it is ahead of this log and sent no epoch, return the end of this log.
+    """Like `diverging_epoch`, for a follower. If it is ahead of this log and sent no epoch, return the end of this log.
 
     Kafka's follower requests that offset in this case, and truncates to it.
     """

@@ -20,12 +20,12 @@ from millstream.broker.partition.follower import TruncationSteps
 from millstream.broker.partition.partition import Partition
 from millstream.wal import Filesystem, StorageError
 
-# Logs that are truncated in one event-loop iteration.
+# How many logs are truncated in one event-loop iteration.
 TOGETHER_MAX = 20
 
 
 class TruncationQueue:
-    """Call `add` and `stop` on the event loop's thread."""
+    """The truncations that wait for the worker thread. Call `add` and `stop` on the event loop's thread."""
 
     def __init__(self, filesystem: Filesystem, *, loop: asyncio.AbstractEventLoop) -> None:
         self._filesystem = filesystem
@@ -62,7 +62,7 @@ class TruncationQueue:
                     partition.truncation_synced()
 
     def _run_each(self, steps: list[Callable[[Disk], None]]) -> list[StorageError | None]:
-        """Runs on the worker thread. Returns the error of each step, or None."""
+        """Run one step of each truncation, on the worker thread. Returns the error of each step, or None."""
         with closing(Disk(self._filesystem, 4)) as disk:
             return [_run(step, disk) for step in steps]
 

@@ -28,7 +28,9 @@ class WriterHost(Protocol):
     def durability(self) -> Durability: ...
 
     def references(self) -> Committer | None:
-        """The journal for entries about records that were written to their segments. None if it needs the records."""
+        """Returns the committer for SYNCED entries, which only refer to records in the segments.
+
+        None if the journal must have the records themselves."""
 
 
 class RecordWriter:
@@ -62,7 +64,9 @@ class RecordWriter:
         self.committed_bytes = CommittedBytes()
 
     def write_out(self) -> bool:
-        """Returns whether there was anything to write. Raises StorageError if the log has dropped it."""
+        """Write the appended records to the segment and the journal.
+
+        Returns whether there was anything to write. Raises StorageError if the log has dropped it."""
         log = self._log
         entry = log.write_out_entry()
         if entry:
@@ -98,7 +102,7 @@ class RecordWriter:
         return True
 
     def write_failed(self, error: StorageError) -> bool:
-        """`write_out` has raised `error`. Returns whether this is a new one, and logs it then."""
+        """Handle an error of `write_out`. Returns whether it differs from the last one, and logs it then."""
         self.committed_bytes.forget()
         if str(error) == self._refusal:
             return False
