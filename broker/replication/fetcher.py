@@ -48,7 +48,8 @@ logger = logging.getLogger(__name__)
 
 FETCH_VERSION = 18
 REQUESTS_MAX = 2
-# Usually one of the two brokers has not applied a metadata change yet, which takes only a moment.
+# The first pause after an error. It is short: usually one of the two brokers has not applied a metadata change yet,
+# which takes only a moment.
 BACKOFF_S_MIN = 0.01
 FAILURES_BEFORE_LOGGING = 4
 # Greater than the number of any request.
@@ -70,7 +71,9 @@ class Peer(Protocol):
     async def send(
         self, request: FetchRequest, response_type: type[FetchResponse], *, version: int, timeout_ms: float
     ) -> FetchResponse:
-        """Raises PeerUnreachable. All requests in flight have failed then, and the next call connects again."""
+        """Send a request and return its response.
+
+        Raises PeerUnreachable. All requests in flight have failed then, and the next call connects again."""
         ...
 
     def close(self) -> None: ...
@@ -80,7 +83,7 @@ class Peer(Protocol):
 FindEarlierRecords = Callable[[Partition, int], Awaitable[EarlierRecords | None]]
 
 
-# (partition, leader id): what the leader has after the end of this log is damaged.
+# Called with (partition, leader id) if the leader's records after the end of this log are damaged.
 OnDamage = Callable[[Partition, int], None]
 
 
@@ -134,8 +137,10 @@ class Followed:
 
 
 class Fetcher:
-    """`write_out` writes the appended records to the journal at once. `new_session` creates a session with this
-    broker's epoch."""
+    """Fetches the partitions that follow one leader.
+
+    `write_out` writes the appended records to the journal at once. `new_session` creates a session with this broker's
+    epoch."""
 
     def __init__(
         self,
@@ -151,7 +156,7 @@ class Fetcher:
         mirrored_records_of: Callable[[Partition], MirroredRecords] | None = None,
         on_damage: OnDamage | None = None,
     ) -> None:
-        """`mirrored_records_of`: if all partitions are mirrored."""
+        """`mirrored_records_of` is only given to a fetcher whose partitions are all mirrored."""
         self._on_damage = on_damage
         self._throttle = throttle
         self._mirrored_records_of = mirrored_records_of
@@ -236,7 +241,7 @@ class Fetcher:
         return 0.0 if self._unanswered_since_s is None else self._loop.time() - self._unanswered_since_s
 
     def leader_fenced(self) -> None:
-        """The leader was fenced, so no response is expected."""
+        """Stop counting the leader's silence: it was fenced, so no response is expected."""
         self._unanswered_since_s = None
 
     def find_stalled(self, limit_s: float) -> dict[Partition, str]:
@@ -267,7 +272,7 @@ class Fetcher:
         return {followed.partition: reason for followed, reason in waiting.items()}
 
     def _why_waiting(self, followed: Followed, limit_s: float, is_catching_up: bool) -> str:
-        """Empty if the partition has all records, or has a good reason to wait."""
+        """Returns why the partition makes no progress. Empty if it has all records, or has a good reason to wait."""
         log = followed.partition.log
         # A retry that succeeds gets no response if there is nothing new.
         is_retrying = followed.retry is not None or followed in self._to_fetch or followed.last_request > self._answered
@@ -390,7 +395,8 @@ class Fetcher:
                     appended.append((followed, data))
         if self._storing:
             self._write_out()
-        # Only after the write. If it failed, the leader's high watermark may be above the end of this log.
+        # Apply the leader's offsets only after the write. If that failed, the leader's high watermark may be above the
+        # end of this log.
         for followed, data in appended:
             self._apply_leader_offsets(followed, data)
         self._send_next()
@@ -400,8 +406,8 @@ class Fetcher:
         divergence."""
         diverges = data.diverging_epoch.epoch != -1 or data.diverging_epoch.end_offset != -1
         if (data.error_code or diverges) and followed in self._storing:
-            # This is about the position before the records that are being stored. The next fetch finds out if it is
-            # still so. The journal must get these records before it can get a truncation.
+            # The error or divergence is about the position before the records that are being stored. The next fetch
+            # finds out if it is still so. The journal must get these records before it can get a truncation.
             return False
         try:
             if data.error_code != ErrorCode.NONE:
@@ -447,7 +453,7 @@ class Fetcher:
             self._to_fetch[followed] = None  # the leader waits for this (DeleteRecords)
 
     def _overlaps(self, followed: Followed, data: PartitionData) -> None:
-        """The first batch of the response begins before the end of this log. Raises KafkaError and StorageError."""
+        """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""
         log, first = followed.partition.log, read_batch_header(data.records or b"")
         if followed in self._storing or log.log_end_offset != followed.fetch_offset:
             return  # the response to an earlier fetch: this log has them already, and fetches again
@@ -499,7 +505,9 @@ class Fetcher:
             self._send_next()
 
     def _append_first(self, followed: Followed) -> None:
-        """The log has restarted at the first batch of a response. The leader would refuse a fetch from there."""
+        """Append the kept response after the log has restarted at its first batch.
+
+        The leader would refuse a fetch from that offset."""
         data, followed.first_response = followed.first_response, None
         if data is None or followed not in self._storing:
             return
@@ -530,7 +538,9 @@ class Fetcher:
         self._back_off(followed, f"leader {self.leader_id} returned {code.name}")
 
     async def _restart(self, followed: Followed, leader_start: int, find: FindEarlierRecords) -> None:
-        """KIP-405: the leader has the records before `leader_start` only in object storage. Do not copy them."""
+        """Restart the log where the leader's disk begins, without catching up on earlier records (KIP-405).
+
+        The leader has the records before `leader_start` only in object storage."""
         try:
             earlier = await find(followed.partition, leader_start)
             if followed.is_current:

@@ -31,9 +31,9 @@ VERSION = 3
 TIMEOUT_MS = 5_000.0
 RETRY_S = 0.1
 
-# The controller refused the change, and a retry would not help.
+# Errors with which the controller refuses a change. A retry would not help.
 _REFUSED = frozenset({ErrorCode.INELIGIBLE_REPLICA, ErrorCode.INVALID_REQUEST, ErrorCode.OPERATION_NOT_ATTEMPTED})
-# The partition has changed or was deleted. This node will receive the newer metadata.
+# Errors that mean that the partition has changed or was deleted. This node will receive the newer metadata.
 _OUTDATED = frozenset(
     {
         ErrorCode.INVALID_UPDATE_VERSION,
@@ -60,12 +60,12 @@ class Controller(Protocol):
         version: int,
         timeout_ms: float,
     ) -> AlterPartitionResponse:
-        """Raises KafkaError if no controller answered."""
+        """Send a request and return its response. Raises KafkaError if no controller answered."""
         ...
 
 
 class IsrProposals:
-    """`broker_epoch` returns the epoch of this broker's current run."""
+    """Sends the in-sync set proposals of this broker. `broker_epoch` returns the epoch of this broker's current run."""
 
     def __init__(
         self, channel: Controller, *, node_id: int, broker_epoch: Callable[[], int], loop: asyncio.AbstractEventLoop

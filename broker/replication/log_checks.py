@@ -31,7 +31,7 @@ CLIENT_ID = "repair"
 FIRST_ROUND_S = 600.0
 # How soon a change of log.check.interval.ms has an effect.
 INTERVAL_CHECK_S = 10.0
-# A segment is checked, and a partition is reported to its leader, at most so often because of a suspicion.
+# The shortest time between two checks of a suspected segment, or two reports of a partition to its leader.
 SUSPICIONS_APART_S = 5.0
 RETRY_S_MIN = 0.5
 RETRY_S_MAX = 30.0
@@ -50,7 +50,9 @@ class _Damaged:
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """One segment. `next_offset` is -1 after the last one. `problem` is empty unless damage is left."""
+    """The result of checking one segment.
+
+    `next_offset` is -1 after the last one. `problem` is empty unless damage is left."""
 
     path: str
     size_bytes: int
@@ -60,7 +62,9 @@ class Checked:
 
 
 class LogChecks:
-    """Call `use` before partitions are opened. Use it on the event loop's thread."""
+    """Runs the checks and repairs of this node.
+
+    Call `use` before partitions are opened. Use this class on the event loop's thread."""
 
     def __init__(
         self,
@@ -150,7 +154,9 @@ class LogChecks:
             logger.error("%s could not be checked for damage: %s", log, error)
 
     async def _keep_rate(self, size_bytes: int) -> None:
-        """A short step counts as a full one: small batches cost more processor time for each byte."""
+        """Pause after a step to keep to `log.check.bytes.per.second`.
+
+        A short step counts as a full one: small batches cost more processor time for each byte."""
         await asyncio.sleep(max(size_bytes, STEP_BYTES) / self._config().log_check_bytes_per_second)  # the rate itself
 
     def _suspect(self, log: PartitionLog, offset: int) -> None:
@@ -201,7 +207,7 @@ class LogChecks:
     # --- damage of leaders -------------------------------------------------------------------------------------------
 
     def leader_sent_damage(self, partition: Partition, leader_id: int) -> None:
-        """What follows the end of this follower's log cannot be copied."""
+        """Report to the leader that its records after the end of this follower's log are damaged."""
         if not self._is_stopped and self._may_follow_up(partition):
             self._to_report[partition] = (leader_id, partition.log.log_end_offset)
             self._reporting.begin()
@@ -227,7 +233,7 @@ class LogChecks:
             await self._repair(partition, gives_up=False)
 
     async def _repair(self, partition: Partition, *, gives_up: bool) -> str:
-        """Returns why damage is left. Then it is tried again later."""
+        """Try to repair a partition. If damage is left, returns why, and tries again later."""
         async with self._repair_lock:
             damaged, problem = self._damaged.setdefault(partition, _Damaged()), ""
             if damaged.retry is not None:
@@ -249,7 +255,7 @@ class LogChecks:
             return ""
 
     def _other_replicas(self, partition: Partition) -> list[int]:
-        """Those whose nodes run: the leader, then those that are in sync, then the others."""
+        """Returns the other replicas whose nodes run: the leader, then those that are in sync, then the others."""
         image = self._publisher.image
         assigned = image.partition(partition.topic, partition.index)
         if assigned is None:

@@ -55,17 +55,21 @@ class SegmentUpkeep(Protocol):
     """The other work on the files of logs, which a repair must not disturb. `Housekeeping` implements it."""
 
     def repairing(self, log: PartitionLog) -> AbstractContextManager[bool]:
-        """No compaction of the log begins meanwhile. Yields False while a backup copies the files."""
+        """Keep compactions of the log from beginning during the `with` block.
+
+        Yields False while a backup copies the files."""
 
     async def prepare_replacement(self, log: PartitionLog) -> None:
         """Wait for a running compaction of the log, and make its closed segments durable. Raises StorageError."""
 
     def compact_again(self, log: PartitionLog) -> None:
-        """The log gets records that its compaction has not seen. Raises StorageError."""
+        """Mark the log as not compacted, because it gets records that its compaction has not seen.
+
+        Raises StorageError."""
 
 
 class NotRepaired(Exception):
-    """The message says why. A later attempt may succeed."""
+    """A repair has failed, and the message says why. A later attempt may succeed."""
 
 
 class _Unsuitable(Exception):
@@ -73,7 +77,9 @@ class _Unsuitable(Exception):
 
 
 class Repair:
-    """`sources` are connections to the other replicas by node id, the best one first."""
+    """One attempt to repair a replica.
+
+    `sources` are connections to the other replicas by node id, the best one first."""
 
     def __init__(
         self, partition: Partition, sources: Mapping[int, PeerConnection], upkeep: SegmentUpkeep, *, gives_up: bool
@@ -88,12 +94,12 @@ class Repair:
         self._refusals: dict[int, str] = {}
         # The sources that have the offsets of the last damage, but other batches.
         self._differing: list[int] = []
-        # Where the damages of the sources end that were in the way, and whether a source has not answered.
+        # The end offsets of damaged ranges that the sources have reported, and whether a source has not answered.
         self._damage_ends: list[int] = []
         self._lacks_answer = False
 
     async def run(self) -> None:
-        """Raises NotRepaired if some damage is left."""
+        """Repair all damaged segments. Raises NotRepaired if some damage is left."""
         log = self._log
         try:
             with (
@@ -138,7 +144,9 @@ class Repair:
     # --- the same batches --------------------------------------------------------------------------------------------
 
     async def _fill_segment(self, segment: Segment, disk: Disk, *, gives_up: bool) -> bool:
-        """Returns False without any change if the batches of a damage are not available."""
+        """Replace a segment by one whose damaged ranges are filled from other replicas.
+
+        Returns False without any change if the batches of a damage are not available."""
         self._require_unchanged([segment])
         if self._log.recovery_point < self._log.segment_end_offset(self._log.segments.index_of(segment.base_offset)):
             raise NotRepaired("the segment is not synced yet")
@@ -148,7 +156,8 @@ class Repair:
             return False
         with self._discarding([new]):
             await in_worker(new.begin)
-            # First into the empty file: most attempts that fail should do so before a whole segment is copied.
+            # Try the first damaged range on the empty file: most attempts that fail should do so before a whole segment
+            # is copied.
             if damage[0].position > READ_BYTES_MAX and not await self._fill(new, damage[0], gives_up=gives_up):
                 return False
             await in_worker(new.begin)
@@ -186,7 +195,7 @@ class Repair:
         return filling.is_done
 
     async def _fill_from(self, node_id: int, filling: DamageFilling, *, accepts_gaps: bool) -> bool:
-        """Returns whether all batches of this replica were taken."""
+        """Fill a damaged range from one replica. Returns whether all batches of this replica were taken."""
         if filling.is_done:
             return True
         end_offset, fits, is_committed = filling.damage.end_offset, True, False
@@ -210,12 +219,12 @@ class Repair:
     # --- all closed segments -----------------------------------------------------------------------------------------
 
     async def _copy_closed_segments(self, node_id: int, disk: Disk) -> None:
-        """Raises _Unsuitable."""
+        """Replace all closed segments by those of one replica. Raises _Unsuitable."""
         log = self._log
         self._require_unchanged([])
         if await in_worker(looks_compacted, disk, log.active.log_path, log.active.base_offset, log.active.size_bytes):
             self._require_unchanged([])
-            log.roll()  # this replica has copied these batches from a compacted log
+            log.roll()  # this replica got these batches in a catch-up from a compacted log
         segments, end_offset = log.segments[log.segments.index_of(log.log_start_offset) : -1], log.active.base_offset
         await self._upkeep.prepare_replacement(log)
         self._require_unchanged(segments)
@@ -233,7 +242,9 @@ class Repair:
         logger.warning("%s: copied all closed segments from node %d, which is compacted differently", log, node_id)
 
     async def _copy_segment(self, node_id: int, new: NewSegment, versions: set[int]) -> None:
-        """`versions` collects those of the source's files."""
+        """Fill a new segment with the batches of one replica.
+
+        `versions` collects the `files_version` of its responses."""
         start_offset, end_offset = max(new.old.base_offset, self._log.log_start_offset), new.expected.end_offset
         aborted: list[AbortedTransaction] = []
         await in_worker(new.begin)
@@ -359,14 +370,16 @@ async def _copy(new: NewSegment, position: int, end: int) -> None:
 
 
 async def report_damage(peer: PeerConnection, partition: Partition, offset: int) -> None:
-    """Another replica has sent a damaged batch from `offset` on. Ask it to check that segment."""
+    """Ask another replica to check its segment, because it has sent a damaged batch from `offset` on."""
     request = CheckLogRequest(topic_id=partition.topic_id, partition=partition.index, offset=offset, is_report=True)
     with suppress(PeerUnreachable):  # it is reported again if it is sent again
         await peer.send(request, CheckLogResponse, version=0, timeout_ms=TIMEOUT_MS)
 
 
 def read_replica(partition: Partition, offset: int, end_offset: int) -> ReadReplicaResponse:
-    """The other side of a repair: the next batches between two offsets. Raises KafkaError and StorageError."""
+    """Serve another replica's repair: returns the next batches between two offsets.
+
+    Raises KafkaError and StorageError."""
     log = partition.log
     if end_offset > log.journalled_end_offset or partition.is_truncating:
         raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"{log} ends at offset {log.journalled_end_offset}")

@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 # The number of the fetcher for mirrored partitions. The next request of a fetcher waits until everything that it
 # has got is on the disk, and their records take long.
 MIRRORED = -1
-# Their size in one response. The event loop appends all of it at once.
+# Limit of one response for mirrored partitions. The event loop appends all of it at once.
 MIRRORED_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
@@ -43,7 +43,9 @@ PARTITIONS_PER_STEP = 500
 
 
 class Replication:
-    """Subscribes to role changes and metadata updates. `start` begins the periodic tasks. Use it on the event loop's
+    """Owns the fetchers of this broker, and checks its replicas periodically.
+
+    It subscribes to role changes and metadata updates. `start` begins the periodic tasks. Use it on the event loop's
     thread."""
 
     def __init__(
@@ -75,7 +77,7 @@ class Replication:
             channel, node_id=partitions.node_id, broker_epoch=self._broker_epoch, loop=loop
         )
         self._stopping: set[asyncio.Task[None]] = set()
-        # The last checkpoint of the high watermarks failed.
+        # Whether the last checkpoint of the high watermarks failed.
         self._checkpoint_failed = False
         # Leaders without a response at the last check, and those that were reported as unreachable.
         self._silent_leaders: frozenset[int] = frozenset()
@@ -94,7 +96,7 @@ class Replication:
         self._on_unreachable_leaders = callback
 
     def use_remote_logs(self, earlier_records: FindEarlierRecords) -> None:
-        """With tiered storage: call this before `start`."""
+        """Set how fetchers learn about records that are only in tiered storage. Call it before `start`."""
         self._earlier_records = earlier_records
 
     def start(self, background: BackgroundTasks) -> None:
@@ -245,4 +247,4 @@ class Replication:
 
 
 def _no_controller(node_ids: frozenset[int]) -> None:
-    """Used until `on_unreachable_leaders` is called."""
+    """The callback until `on_unreachable_leaders` sets one. Does nothing."""
