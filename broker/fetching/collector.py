@@ -82,7 +82,7 @@ class Collector:
     ) -> None:
         self.targets = targets
         self.limits = limits
-        # None without tiered storage.
+        # Reads records from object storage. None without tiered storage.
         self.remote_records: RemoteRecords | None = None
         # What the last `read` found only in object storage.
         self.remote_reads: list[RemoteRead]
@@ -298,7 +298,9 @@ class FetchWait(Deferred):
         self._end()
 
     def abandon(self) -> None:
-        """The client disconnected. Read nothing, and release the request's place in the order of the connection."""
+        """End the wait because the client disconnected.
+
+        Read nothing, and release the request's place in the order of the connection."""
         if not self.resolved:
             self._stop_waiting()
             if self._reading is not None:
@@ -323,7 +325,7 @@ RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 def replica_selector(
     config: BrokerConfig, rack: str, brokers: Mapping[int, BrokerRegistration]
 ) -> ChooseReplica | None:
-    """For one request of a consumer in `rack`. None if it should read from the leader."""
+    """Returns the function that chooses a replica for a consumer in `rack`. None if it should read from the leader."""
     if not rack or config.replica_selector_class != RACK_AWARE_SELECTOR or config.broker_rack == rack:
         return None
 

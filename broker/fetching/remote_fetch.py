@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 # Limit of one response for records from object storage. Unlike those of segment files, they are in memory, and each
 # client that is slow to read its response keeps as many.
 REMOTE_BYTES_MAX = 4 * 1024 * 1024
-# Partitions that one fetch reads from object storage. The next fetch begins with the others.
+# How many partitions one fetch reads from object storage. The next fetch begins with the others.
 REMOTE_READS_MAX = 50
 
 

@@ -85,7 +85,7 @@ class ReplicaTarget:
         self.session.has_records(self)
 
     def requested(self, request: FetchPartition, follower: Follower) -> None:
-        """The follower requested this partition, with a new fetch offset."""
+        """Record that the follower has requested this partition, with a new fetch offset."""
         self.request = request
         self.awaits_request = self.has_stale_role = False
         if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
@@ -154,7 +154,8 @@ class ReplicaSession:
         self.epoch = INITIAL_EPOCH
         self._loop = loop
         self._targets: dict[TargetKey, ReplicaTarget] = {}
-        # In the order in which they got records. Those that did not fit into a response come first in the next one.
+        # Partitions with new records, in the order in which they got them. Those that did not fit into a response come
+        # first in the next one.
         self._with_records: dict[ReplicaTarget, None] = {}
         self._with_moved_offsets: dict[ReplicaTarget, None] = {}
         self._refused: list[tuple[bytes, PartitionData]] = []
@@ -351,7 +352,7 @@ class ReplicaFetchWait(Deferred):
             self.resolve(self._session.answer_waiting())
 
     def next_request_arrived(self) -> None:
-        """Another request of the fetcher arrived, for newly followed partitions. It must not wait for this one."""
+        """End the wait, because the fetcher has sent a request for newly followed partitions that must not wait."""
         self.end_soon()
 
     def node_is_stopping(self) -> None:

@@ -22,7 +22,8 @@ INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 EPOCH_MAX = 2**31 - 1
 EVICTABLE_AFTER_MS = 120_000
-# Limit for all sessions together; a partition takes some 300 bytes. Clients can also name partitions that do not exist.
+# Limit of the partitions in all sessions together; a partition takes some 300 bytes. Clients can also name partitions
+# that do not exist.
 PARTITIONS_MAX = 1_000_000
 # Sessions with at most so many partitions are not limited by PARTITIONS_MAX.
 PARTITIONS_FREE = 1000
@@ -72,7 +73,7 @@ class FetchSession:
     targets: OrderedDict[PartitionKey, FetchTarget] = field(default_factory=OrderedDict)
 
     def update(self, request: FetchRequest) -> Steps[bool]:
-        """Returns whether the session has new partitions."""
+        """Apply the added, changed and forgotten partitions of a request. Returns whether there are new ones."""
         has_new = False
         for topic in request.topics:
             topic_key = topic.topic_id if self.uses_topic_ids else topic.topic
@@ -149,7 +150,9 @@ class FetchSessions:
         return session, list(session.targets.values())
 
     def throttled(self, session: FetchSession | None) -> int:
-        """The response has no partitions. Returns its session id: a new session is dropped, as in Kafka."""
+        """Returns the session id for a throttled response, which has no partitions.
+
+        A new session is dropped, as in Kafka."""
         if session is None:
             return NO_SESSION
         if session.epoch == 1:
