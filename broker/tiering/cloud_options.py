@@ -1,6 +1,6 @@
 """Opens the stores of the library obstore with the options `rsm.config.*`.
 
-There are two of them for the same bucket, because their requests have different limits of time. A response must go on
+There are two stores for the same bucket, because their requests have different limits of time. A response must go on
 arriving, however large it is. An upload is only answered at its end, so it may take as long as its size needs on a slow
 link.
 """
@@ -49,12 +49,12 @@ REQUEST_S_MAX = SILENCE_S + UPLOAD_PARTS_MAX * UPLOAD_PART_BYTES // SLOWEST_LINK
 # The library repeats failed requests, in growing intervals, and begins no repetition after this time. Then the caller
 # decides.
 READ_RETRIES = {"max_retries": 5, "retry_timeout": timedelta(seconds=2 * SILENCE_S)}
-# If an upload fails, the whole segment is copied again. Signatures are valid for 15 minutes.
+# Uploads get more retries: if one fails, the whole segment is uploaded again. Signatures are valid for 15 minutes.
 UPLOAD_RETRIES = {"max_retries": 10, "retry_timeout": timedelta(seconds=REQUEST_S_MAX + SILENCE_S)}
 
 
 def open_stores(obstore: Any, url: str, options: Mapping[str, str]) -> tuple[Any, Any]:
-    """Returns the store for uploads second. Raises ConfigError."""
+    """Returns two stores for the same bucket: one for reads, and one for uploads. Raises ConfigError."""
     limits = {"timeout": f"{REQUEST_S_MAX}s"}
     _check_addresses(obstore, url, options)
     try:
@@ -110,7 +110,9 @@ def _check_addresses(obstore: Any, url: str, options: Mapping[str, str]) -> None
 
 
 def _is_plain_server(obstore: Any, url: str) -> bool:
-    """Some HTTP addresses name a bucket of a known provider. The library takes all others for a WebDAV server."""
+    """Whether the library takes `url` for a WebDAV server.
+
+    It does so for all HTTP addresses that do not name a bucket of a known provider."""
     try:
         return isinstance(obstore.store.from_url(url), obstore.store.HTTPStore)
     except obstore.exceptions.BaseError:

@@ -22,7 +22,7 @@ from millstream.broker.tiering.object_store import ObjectMissing, ObjectStore, O
 
 logger = logging.getLogger(__name__)
 
-# Not every provider can delete several objects with one request.
+# How many objects are deleted concurrently. Not every provider can delete several with one request.
 DELETES_AT_ONCE = 10
 # How many large objects are written at the same time, at most. There are fewer on a slow link.
 UPLOADS_MAX = 64

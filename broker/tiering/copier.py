@@ -1,10 +1,11 @@
 """Copies the closed segments of a partition to the object store, one after another.
 
-A segment is copied when all of its records are committed and belong to no open transaction. Its copy has these steps:
+A segment is copied when all of its records are committed and belong to no open transaction. Making its remote segment
+has these steps:
 
 1. The controller adds it to the metadata as started. Only then are objects written.
 2. The objects are written. Their names have an id that no other attempt has.
-3. The controller marks the copy as finished. Now readers use it, and brokers may delete their files.
+3. The controller marks the remote segment as finished. Now readers use it, and brokers may delete their files.
 
 If a step fails, the next attempt begins again with a new id. The metadata still names the objects of the failed one,
 so that a leader deletes them.
@@ -46,7 +47,7 @@ class CopyCounts:
 
 
 class CopyRate:
-    """Limits the bytes per second of all copies together."""
+    """Limits the bytes per second of all uploads together."""
 
     def __init__(self, bytes_per_second: Callable[[], int], clock: Clock) -> None:
         self._bytes_per_second = bytes_per_second
@@ -59,7 +60,7 @@ class CopyRate:
         begins_ms = max(self._free_at_ms, now_ms)
         self._free_at_ms = begins_ms + size_bytes * 1000 / self._bytes_per_second()
         if begins_ms > now_ms:
-            await asyncio.sleep((begins_ms - now_ms) / 1000)  # the rate itself; nothing depends on when it ends
+            await asyncio.sleep((begins_ms - now_ms) / 1000)  # enforces the rate; nothing depends on when it ends
 
 
 class Copier:
@@ -92,8 +93,10 @@ class Copier:
         return None
 
     async def copy(self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource) -> None:
-        """Raises KafkaError, ObjectStoreError or StorageError."""
-        # All replicas delete their files after the copy, so nothing could repair it.
+        """Check a closed segment, and upload it as a remote segment unless it is damaged.
+
+        Raises KafkaError, ObjectStoreError or StorageError."""
+        # Never upload damage: all replicas delete their files after the upload, so nothing could repair it.
         if not await check_segment(source.log, source.segment) or source.segment.damage:
             return
         start_offset = max(remote_log.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
@@ -154,7 +157,7 @@ async def _once(data: bytes) -> AsyncIterator[bytes]:
 
 
 def is_due(source: SegmentSource, config: LogConfig, now_ms: int) -> bool:
-    """Whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` allows the copy. -1 stands for the local retention."""
+    """Whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` allows the upload. -1 stands for the local retention."""
     lag_ms, lag_bytes = config.remote_copy_lag_ms, config.remote_copy_lag_bytes
     if lag_ms == -1:
         lag_ms = config.effective_local_retention_ms

@@ -1,7 +1,7 @@
 """An `ObjectStore` in a local folder, or in one of a file server.
 
-A broker deletes its own segment when it has a copy, so an object must survive a power failure as soon as `put` returns.
-The library of the other stores does not sync what it writes to a folder.
+A broker deletes its own segment when the remote segment exists, so an object must survive a power failure as soon as
+`put` returns. The library of the other stores does not sync what it writes to a folder.
 
 An object is written to `KEY.tmp` and then renamed. `list` also returns these files: if a broker was killed, they are
 leftovers that a leader deletes.
@@ -20,8 +20,8 @@ from millstream.broker.tiering.object_store import ObjectMissing, ObjectStoreErr
 from millstream.wal import File, Filesystem, OsFilesystem
 
 TEMPORARY_SUFFIX = ".tmp"
-# Some file systems, such as shared folders of virtual machines, cannot sync a directory. A directory that this process
-# may not read has no names that it created.
+# Errors of a directory sync that are ignored. Some file systems, such as shared folders of virtual machines, cannot
+# sync a directory. A directory that this process may not read has no names that it created.
 _CANNOT_SYNC = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EACCES, errno.EPERM})
 
 
@@ -100,7 +100,9 @@ class FolderStore:
                 yield from self._keys(f"{key}/{name}")
 
     async def delete(self, keys: Sequence[str]) -> None:
-        """The objects do not come back after a power failure: the metadata may forget their names now."""
+        """Delete objects durably.
+
+        They must not come back after a power failure, because the metadata may now forget their names."""
         with _translated(keys[0] if keys else ""):
             await in_worker(self._delete, keys)
 
@@ -124,7 +126,7 @@ class FolderStore:
 
 
 def open_folder(url: str) -> FolderStore:
-    """`url` is like `file:///srv/old%20records`. Raises ConfigError."""
+    """Open the store at a URL like `file:///srv/old%20records`. Raises ConfigError."""
     parts = urlsplit(url)
     folder = unquote(parts.path).strip("/")
     if parts.netloc not in ("", "localhost") or not folder:

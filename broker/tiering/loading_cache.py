@@ -19,7 +19,7 @@ class LoadLimit:
 
     def __init__(self, at_once_max: Callable[[], int]) -> None:
         self._at_once_max = at_once_max
-        # Includes loads that were admitted and begin in the next event-loop iteration.
+        # The number of running loads, including those that were admitted and begin in the next event-loop iteration.
         self._running = 0
         self._waiting: deque[asyncio.Future[None]] = deque()
 
@@ -76,7 +76,7 @@ class LoadingCache(Generic[Key, Value]):
         return len(self._loads)
 
     async def get(self, key: Key) -> Value:
-        """Raises what `load` raises."""
+        """Returns the value, and loads it if necessary. Raises what `load` raises."""
         value = self._values.get(key)
         if value is not None:
             self._values.move_to_end(key)

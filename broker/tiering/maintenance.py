@@ -1,4 +1,4 @@
-"""Keeps the copies of one partition up to date, and deletes those of deleted topics.
+"""Keeps the remote segments of one partition up to date, and deletes those of deleted topics.
 
 Only the leader of a partition does this, one step after another.
 """
@@ -32,17 +32,17 @@ logger = logging.getLogger(__name__)
 # been writing an object at the first search. By default this is after ten minutes, and then every day.
 LEFTOVERS_AGAIN_CHECKS = 20
 LEFTOVERS_INTERVAL_CHECKS = 2880
-# Segments that are deleted before the metadata forgets them. After an error, only these are deleted again.
+# How many segments are deleted before the metadata forgets them. After an error, only these are deleted again.
 DELETED_AT_ONCE = 100
-# After a failed deletion, this number of checks only makes copies. The store may refuse deletions for a long time, and
-# without copies, the disk would fill up.
+# After a failed deletion, this number of checks only uploads segments. The store may refuse deletions for a long time,
+# and without uploads, the disk would fill up.
 DELETION_AGAIN_CHECKS = 20
 
 Step = Callable[[], Awaitable[None]]
 
 
 class RemoteLogMaintenance:
-    """The copies of a partition while this broker leads it in one leader epoch."""
+    """Maintains the remote segments of a partition while this broker leads it in one leader epoch."""
 
     def __init__(
         self,
@@ -67,8 +67,9 @@ class RemoteLogMaintenance:
         self._next_search_ms = self._next_deletion_ms = clock.monotonic_ms()
 
     def next_step(self) -> Step | None:
-        """What to do now. Call the result at once, or not at all. Its errors are KafkaError, ObjectStoreError and
-        StorageError."""
+        """Returns the step that is due now, or None.
+
+        Call the result at once, or not at all. Its errors are KafkaError, ObjectStoreError and StorageError."""
         leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
         partition = leadership.partition
         log = partition.log
@@ -118,7 +119,7 @@ class RemoteLogMaintenance:
     async def _remove_leftovers(self) -> None:
         """Delete objects that the metadata does not name: a former leader wrote them after it had been replaced.
 
-        The metadata of this leader names every copy that was started in its epoch or before, unless the copy was
+        The metadata of this leader names every remote segment that was started in its epoch or before, unless it was
         deleted. Objects of later leaders are left alone, because this broker may be the one that was replaced."""
         partition = self.leadership.partition
         self._next_search_ms = self._after(LEFTOVERS_AGAIN_CHECKS)
@@ -172,7 +173,7 @@ def _size_bytes(log: PartitionLog, remote_log: RemoteLog) -> int:
     )
 
 
-# Compares the log of a replica with the copies of its partition.
+# Compares the log of a replica with the remote segments of its partition.
 #
 # After an unclean election (KIP-106), the new leader may lack records that its predecessor had copied, and then write
 # others at the same offsets. Leader epochs show where the two histories part, as they do between replicas (KIP-101).
@@ -181,9 +182,10 @@ def _size_bytes(log: PartitionLog, remote_log: RemoteLog) -> int:
 def shared_end_offset(
     remote_log: RemoteLog, leader_epochs: LeaderEpochs, *, log_start_offset: int, log_end_offset: int
 ) -> int:
-    """Returns the offset up to which the copies have the records of a log, exclusive. `leader_epochs` are its own.
+    """Returns the exclusive offset up to which the remote segments have the same records as a log.
 
-    Usually that is `copies.end_offset`. Records before the start of the log count as shared."""
+    `leader_epochs` are those of the log. Usually the result is `remote_log.end_offset`. Records before the start of the
+    log count as shared."""
     end_offset = remote_log.end_offset
     if not remote_log.segments or end_offset <= log_start_offset:
         return end_offset
@@ -238,7 +240,7 @@ class DeletedTopics:
         self._has_failed = False
 
     async def remove(self) -> None:
-        """Delete what there is, and tell the controller which topics have no objects any more."""
+        """Delete the objects of deleted topics, and tell the controller which topics have no objects any more."""
         image = self._publisher.image
         deleted = {topic_id for topic_id, _ in image.remote_logs if topic_id not in image.topics_by_id}
         self._empty_checks = {topic_id: count for topic_id, count in self._empty_checks.items() if topic_id in deleted}

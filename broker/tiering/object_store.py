@@ -23,7 +23,10 @@ class ObjectMissing(ObjectStoreError):
 
 
 class ObjectStore(Protocol):
-    """Raises ObjectStoreError, also if the store does not respond in time. Keys are relative to the configured URL."""
+    """The interface of an object store.
+
+    All methods raise ObjectStoreError, also if the store does not respond in time. Keys are relative to the configured
+    URL."""
 
     async def put(self, key: str, parts: AsyncIterator[bytes]) -> None: ...
 
@@ -36,7 +39,7 @@ class ObjectStore(Protocol):
         ...
 
     async def delete(self, keys: Sequence[str]) -> None:
-        """Objects that do not exist are ignored."""
+        """Delete objects. Those that do not exist are ignored."""
         ...
 
     async def head(self, key: str) -> int | None:
@@ -63,16 +66,16 @@ async def get_object(store: ObjectStore, key: str) -> bytes:
     return await get_complete_range(store, key, 0, size) if size else b""
 
 
-# The objects of a copied segment: their names, and the content of the second one.
+# The objects of a remote segment: their names, and the content of the second one.
 #
-# Every copy has two objects:
+# Every remote segment has two objects:
 #
 # | object | content |
 # |---|---|
 # | `TOPIC_ID/PARTITION/EPOCH-BASE_OFFSET-SEGMENT_ID.log` | the segment file, byte for byte |
 # | `TOPIC_ID/PARTITION/EPOCH-BASE_OFFSET-SEGMENT_ID.indexes` | `SegmentIndexes` as MessagePack |
 #
-# EPOCH is the leader epoch of the leader that made the copy. Ids are hexadecimal. The segment id is new for each
+# EPOCH is the leader epoch of the leader that uploaded it. Ids are hexadecimal. The segment id is new for each
 # attempt, so no attempt overwrites the objects of another one.
 
 LOG = ".log"
@@ -93,7 +96,7 @@ class SegmentIndexes(msgspec.Struct, frozen=True):
 
 
 def decode_indexes(data: bytes, key: str) -> SegmentIndexes:
-    """Raises CorruptionError if `data` is not the second object of a copy."""
+    """Decode the `.indexes` object of a remote segment. Raises CorruptionError if `data` is not one."""
     try:
         return msgspec.msgpack.decode(data, type=SegmentIndexes)
     except msgspec.DecodeError as error:

@@ -1,14 +1,14 @@
-"""Requests of this broker to the controller about copies. `controller/remote_logs.py` decides them.
+"""Requests of this broker to the controller about remote segments. `controller/remote_logs.py` decides them.
 
 | `RemoteChange` | meaning |
 |---|---|
 | START_COPY, FINISH_COPY | a segment is being copied, or has been |
-| ABANDON_COPIES | these copies were interrupted; their objects are deleted next |
+| ABANDON_COPIES | these uploads were interrupted; their objects are deleted next |
 | START_DELETION | delete the oldest segments; the log then starts after them |
 | FINISH_DELETION | their objects do not exist any more |
 | MOVE_START | delete all records before an offset |
-| TRIM | the copies differ from the log from an offset on |
-| DISCARD | delete all copies; the local records stay |
+| TRIM | the remote segments differ from the log from an offset on |
+| DISCARD | delete all remote segments; the local records stay |
 | FORGET_TOPIC | the topic was deleted, and has no objects any more |
 """
 
@@ -42,7 +42,9 @@ class Leadership:
 
 
 class RemoteLogRequests:
-    """All methods return when the metadata of this broker has the change. They raise KafkaError.
+    """Sends changes of remote logs to the controller.
+
+    All methods return when the metadata of this broker has the change. They raise KafkaError.
 
     After an error, the change may have been made. The metadata will show it."""
 

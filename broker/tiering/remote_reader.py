@@ -45,7 +45,7 @@ class RemoteRead:
 
 
 class RemoteReader:
-    """All methods raise KafkaError."""
+    """Reads the remote logs of partitions. All methods raise KafkaError."""
 
     def __init__(
         self,
@@ -63,7 +63,7 @@ class RemoteReader:
             index_bytes_max=lambda: config().remote_log_index_file_cache_total_size_bytes,
             chunk_bytes=chunk_bytes,
         )
-        # The last damaged or missing copy, so that it is logged once.
+        # The last damaged or missing remote segment, so that it is logged once.
         self._problem = ""
 
     async def close(self) -> None:
@@ -74,7 +74,7 @@ class RemoteReader:
         return offset < partition.log.log_start_offset and self._log_of(partition).find(offset) is not None
 
     def end_offset(self, partition: Partition) -> int:
-        """Everything below this offset was copied. 0 if nothing was."""
+        """The end of the partition's remote log: everything below it was uploaded. 0 if nothing was."""
         return self._log_of(partition).end_offset
 
     def leader_epochs(self, partition: Partition) -> LeaderEpochs:
@@ -99,7 +99,7 @@ class RemoteReader:
     ) -> RemoteRead:
         """Read whole batches of one segment, starting with the one that contains `offset`.
 
-        If no copy has a batch there, the log on this disk continues. Offsets may have gaps."""
+        If no remote segment has a batch there, the log on this disk continues. Offsets may have gaps."""
         end_offset = partition.end_offset(isolation)
         with self._errors_for_clients(partition, offset):
             log = self._log_of(partition)
@@ -149,7 +149,7 @@ class RemoteReader:
             ]
             following = log.find(segment.end_offset)
             next_leader_epoch = partition.leader_epoch if following is None else following.leader_epoch
-            # After an unclean election, a copy may end before the marker that its index knows.
+            # After an unclean election, a remote segment may end before the marker that its index knows.
             is_complete = next_leader_epoch == segment.leader_epoch
             if is_complete and (indexes.open_since is None or indexes.open_since >= end_offset):
                 break
@@ -163,7 +163,7 @@ class RemoteReader:
     # --- timestamps ----------------------------------------------------------------------------------------------
 
     async def offset_for_timestamp(self, partition: Partition, timestamp: int) -> TimestampOffset | None:
-        """Returns the first copied record whose timestamp is at least `timestamp`."""
+        """Returns the first remote record whose timestamp is at least `timestamp`."""
         log = self._log_of(partition)
         with self._errors_for_clients(partition, log.start_offset or 0):
             for segment in _readable(log):
@@ -177,9 +177,9 @@ class RemoteReader:
         return None
 
     async def offset_of_max_timestamp(self, partition: Partition) -> TimestampOffset | None:
-        """Returns the first copied record with the largest timestamp."""
+        """Returns the first remote record with the largest timestamp."""
         for newest in sorted({segment.max_timestamp for segment in _readable(self._log_of(partition))}, reverse=True):
-            # After an unclean election, a copy may end before its newest record.
+            # After an unclean election, a remote segment may end before its newest record.
             found = None if newest < 0 else await self.offset_for_timestamp(partition, newest)
             if found is not None:
                 return found
@@ -206,7 +206,7 @@ class RemoteReader:
     async def earlier_records(self, partition: Partition, offset: int) -> EarlierRecords | None:
         """What a new replica must know of the records before `offset`, where the leader's disk begins.
 
-        It describes the records up to the end of a copied segment, which may be a little later. Returns None if the
+        It describes the records up to the end of a remote segment, which may be a little later. Returns None if the
         records have expired."""
         log = self._log_of(partition)
         if log.end_offset < offset:
@@ -244,15 +244,16 @@ def _readable(log: RemoteLog) -> tuple[RemoteSegment, ...]:
     return tuple(segment for segment in log.segments if segment.end_offset > log.log_start_offset)
 
 
-# What a replica must know of the copied records before its own: leader epochs and producers.
+# What a replica must know of the remote records before its own: leader epochs and producers.
 #
-# A copy has them as of its end. After an unclean election, the controller shortens the copy that has records of the
-# former leader, but the objects stay as they are. Their producers are then those of the old end: a replica would take
-# new batches for repeated ones, and miss open transactions. So they are computed from the records that count.
+# A remote segment has them as of its end. After an unclean election, the controller shortens the remote segment that
+# has records of the former leader, but the objects stay as they are. Their producers are then those of the old end: a
+# replica would take new batches for repeated ones, and miss open transactions. So they are computed from the records
+# that count.
 
 
 class RemoteHistory:
-    """Reads the copies of one partition."""
+    """Restores leader epochs and producers from the remote segments of one partition."""
 
     def __init__(
         self, log: RemoteLog, objects: SegmentObjectReader, objects_of: Callable[[RemoteSegment], SegmentObjects]

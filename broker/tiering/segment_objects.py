@@ -1,4 +1,4 @@
-"""Reads batches of one copied segment from object storage.
+"""Reads batches of one remote segment from object storage.
 
 Its file is read in aligned chunks. Readers of the same records share them, and the chunks after a read are loaded
 before the next request asks for them.
@@ -53,7 +53,7 @@ SCAN_BYTES = 8 * 1024
 # Known positions of reads, so that a consumer that continues needs no index.
 POSITIONS_KEPT = 10_000
 
-# Path, start and end.
+# A chunk of an object: its path, start position and end position.
 Chunk = tuple[str, int, int]
 
 
@@ -79,7 +79,9 @@ class SegmentObjects:
 
 
 class SegmentObjectReader:
-    """All methods raise ObjectStoreError, and CorruptionError if an object is damaged."""
+    """Reads and caches the objects of remote segments.
+
+    All methods raise ObjectStoreError, and CorruptionError if an object is damaged."""
 
     def __init__(
         self,
@@ -111,7 +113,7 @@ class SegmentObjectReader:
         return await self._read_indexes(copy.indexes_path)
 
     def prefetch(self, copy: SegmentObjects) -> None:
-        """A reader will soon begin this segment."""
+        """Load the first chunk of a segment that a reader will soon begin."""
         self._chunks.prefetch(self._chunk(copy, 0))
 
     async def read(
@@ -197,7 +199,7 @@ class SegmentObjectReader:
 
     async def _load_indexes(self, key: tuple[str, int]) -> RemoteIndexes:
         path, base_offset = key
-        # With many producers, this takes long.
+        # Decode on a worker thread: with many producers, it takes long.
         return await in_worker(RemoteIndexes, base_offset, await self._read_indexes(path), path)
 
     async def _read_indexes(self, path: str) -> SegmentIndexes:
@@ -237,14 +239,14 @@ def _headers(window: memoryview, copy: SegmentObjects, position: int) -> Iterato
 
 
 class RemoteIndexes:
-    """The indexes of a copied segment, in memory.
+    """The indexes of a remote segment, in memory.
 
     `open_since` is the first offset of the oldest transaction that was open at the end of the segment, if any."""
 
     __slots__ = ("_offsets", "_times", "aborted", "base_offset", "open_since")
 
     def __init__(self, base_offset: int, stored: SegmentIndexes, name: str) -> None:
-        """Raises CorruptionError."""
+        """Decode the stored indexes. Raises CorruptionError."""
         self.base_offset = base_offset
         self._offsets = stored.offset_index
         self._times = stored.time_index

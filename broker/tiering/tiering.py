@@ -1,4 +1,4 @@
-"""Tiered storage of one broker: keeps the copies of the partitions that it leads up to date, and reads copies.
+"""Tiered storage of one broker: maintains the remote logs of the partitions that it leads, and reads remote segments.
 
 A periodic check starts a task for each partition that needs work. Object storage may be slow or down, so partitions do
 not wait for each other. The number of tasks that work at the same time is limited.
@@ -40,7 +40,7 @@ logger = logging.getLogger(__name__)
 
 # Partitions checked before the event loop serves requests again.
 PARTITIONS_PER_STEP = 50
-# How many copies are looked for at the start. One that exists is enough.
+# How many remote segments are looked for at the start. One that exists is enough.
 REMOTE_SEGMENTS_SOUGHT = 3
 REMOTE_SEGMENTS_ARE_MISSING = "copies are missing"
 
@@ -74,20 +74,20 @@ class Tiering:
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
         # The last problem, so that an outage of the store is logged once.
         self._problem = ""
-        # Whether the store has the copies that the metadata names. If not, its folder may not be mounted.
+        # Whether the store has the remote segments that the metadata names. If not, its folder may not be mounted.
         self._has_remote_segments = False
         partitions.on_role(self._role_changed)
         publisher.subscribe(self._metadata_updated)
 
     def start(self, background: BackgroundTasks) -> None:
         background.every(self._config().remote_log_manager_task_interval_ms / 1000, "tiered storage", self.check)
-        # A topic may have many objects. The copies of the others must not wait until these are deleted.
+        # A topic may have many objects. The uploads of other topics must not wait until these are deleted.
         background.every(
             self._config().remote_log_manager_task_interval_ms / 1000, "deleted topics", self._deleted_topics.remove
         )
 
     async def stop(self) -> None:
-        """Interrupt all copies. The next leaders delete what is left of them."""
+        """Interrupt all uploads. The next leaders delete what is left of them."""
         tasks = list(self._tasks.values())
         for task in tasks:
             task.cancel()
@@ -100,7 +100,7 @@ class Tiering:
         return self._publisher.image.remote_logs.get((partition.topic_id, partition.index), EMPTY_REMOTE_LOG)
 
     def remote_end_offset(self, partition: Partition) -> int | None:
-        """Retention may delete local segments up to this offset. None if the partition is not copied."""
+        """Retention may delete local segments up to this offset. None if the partition is not tiered."""
         if not is_copied(partition):
             return None
         if not self._has_remote_segments:
@@ -114,10 +114,10 @@ class Tiering:
         )
 
     async def delete_records_before(self, partition: Partition, offset: int) -> bool:
-        """Delete these records and their copies. Returns False if the partition is not copied. Raises KafkaError.
+        """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
 
         The metadata has the new start of the log. A later leader therefore knows it, whatever its own log has. It also
-        applies to the first copy, which may not be in the metadata yet."""
+        applies to the first remote segment, which may not be in the metadata yet. Raises KafkaError."""
         level = finalized(self._publisher.image)[METADATA_VERSION]
         may_have_remote_segments = is_copied(partition) and level >= TIERED_STORAGE_MIN_LEVEL
         if self.remote_log_of(partition) is EMPTY_REMOTE_LOG and not may_have_remote_segments:
