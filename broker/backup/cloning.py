@@ -61,7 +61,9 @@ def _copy_file(source: str, target: str, size: int) -> None:
 
 
 def _copy_within_kernel(source: str, target: str, size: int) -> bool:
-    """False if the platform or the file system can't do it: then the copy may be missing or cut."""
+    """Copy a file with `copy_file_range`.
+
+    Returns False if the platform or the file system cannot do it. The target may then be missing or cut."""
     # Python of conda-forge supports old systems, which lack this function.
     if sys.platform != "linux" or not hasattr(os, "copy_file_range"):
         return False

@@ -1,8 +1,8 @@
 """Compares the metadata in a backup with the partitions that it has.
 
 The processes of a service are copied at different moments, and each node's metadata after its records. A partition that
-moves in between may be in no copy, or only in part. So a copy only counts if its node was in sync both when it was
-copied and in the newest metadata:
+moves in between may be in no node's backup, or only in part. So a replica in the backup only counts if its node was in
+sync both when it was copied and in the newest metadata:
 
 | the newest metadata has | the backup has | result |
 |---|---|---|
@@ -42,7 +42,7 @@ NAMED_MAX = 5
 
 @dataclass(slots=True)
 class Completeness:
-    """Names of partitions, see the table above. `moving` are those whose replicas were changing."""
+    """Names of partitions by their result in the table above. `moving` are those whose replicas were changing."""
 
     lost: list[str] = field(default_factory=list)
     new: list[str] = field(default_factory=list)
@@ -68,7 +68,7 @@ class CopiedNode:
         return None if known is None or index >= len(known.partitions) else known.partitions[index]
 
     def has_directory(self, topic: TopicImage, index: int) -> bool:
-        """False if the directory belongs to a former topic with the same name."""
+        """Whether the backup has this partition's directory, and not that of a former topic with the same name."""
         name = f"{topic.name}-{index}"
         if name not in self._with_segments or f"{name}/{METADATA_FILE}" not in self._files:
             return False
@@ -99,7 +99,7 @@ class CopiedNode:
 
 
 def copied_metadata(directory: str, files: Iterable[str]) -> MetadataImage:
-    """The metadata in the copy of a node. Changes nothing. Raises StorageError and UnknownMetadata."""
+    """The metadata in the backup of a node. Changes nothing. Raises StorageError and UnknownMetadata."""
     if not any(name.startswith(f"{METADATA}/") for name in files):
         return EMPTY_IMAGE
     return read_metadata(TrialFilesystem(ReadOnlyFilesystem()), f"{directory}/{METADATA}")
@@ -110,7 +110,9 @@ def newest_metadata(nodes: Iterable[CopiedNode]) -> MetadataImage:
 
 
 def compare(image: MetadataImage, copied: Sequence[CopiedNode]) -> Completeness:
-    """`image` is the newest metadata. The first of `copied` is process 0, or the only node."""
+    """Compare the partitions in the metadata with those in the backup.
+
+    `image` is the newest metadata. The first of `copied` is process 0, or the only node."""
     nodes: dict[int, CopiedNode | None] = dict.fromkeys(_processes_of(image, copied))
     nodes |= {node.node_id: node for node in copied}
     found = Completeness()
@@ -167,6 +169,6 @@ def _is_new(topic: TopicImage, partition: PartitionImage, node: CopiedNode) -> b
 
 
 def some_of(names: Sequence[str]) -> str:
-    """For example "orders-0, orders-1 and 3 more"."""
+    """Returns the first names for a message, for example "orders-0, orders-1 and 3 more"."""
     more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
     return ", ".join(sorted(names)[:NAMED_MAX]) + more

@@ -1,4 +1,4 @@
-"""Copies the data directory of a node while it serves clients. The copy is like the disk after a power failure.
+"""Copies the data directory of a node while it serves clients. The backup is like the disk after a power failure.
 
     1. Copy everything, while files may still change.
     2. Ask the node not to replace or delete files. It goes on appending. Copy what has changed since then:
@@ -9,7 +9,7 @@ node replays the journal, all partitions have the same state: that of the moment
 metadata are newer than the records, never older: no leader epoch, topic id or producer id is used twice.
 
 The processes of a service take each step together, and process 0, which has the newest metadata, comes last. Step 2 is
-repeated until the copies have all partitions that the metadata gives to these nodes, see `completeness.py`.
+repeated until the backups have all partitions that the metadata gives to these nodes, see `completeness.py`.
 
 With flush=interval, the journal lacks the last interval. With flush=os there is none, and each partition has the state
 of the moment when it was copied.
@@ -64,18 +64,21 @@ SNAPSHOT = f"{METADATA}/snapshot"
 SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, RESERVE_FILE}
 SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
 
-# The node may first have to finish the compaction of a large partition.
+# How long to wait for the node to pause its clean-up. It may first have to finish the compaction of a large partition.
 PAUSE_WAIT_S = 600.0
-# How often the copy begins again because the node was started, stopped, or truncated a log, or a partition moved.
+# How often the backup begins again because the node was started, stopped, or truncated a log, or a partition moved.
 ATTEMPTS_MAX = 20
 COPY_BYTES = 1 << 20
-# A larger sync would delay the next sync of the node's journal more, if both are on the same disk.
+# Bytes between two syncs of a backup file. A larger sync would delay the next sync of the node's journal more, if both
+# are on the same disk.
 SYNC_BYTES = 1 << 20
 
 
 @dataclass(slots=True)
 class CopiedFile:
-    """`source` identifies the content that was copied: the inode number, size and time of the last change.
+    """One file in the backup.
+
+    `source` identifies the content that was copied: the inode number, size and time of the last change.
 
     For logs, `last_header` is the header of the last batch that was copied."""
 
@@ -90,7 +93,7 @@ class CopiedFile:
 
 @dataclass(frozen=True, slots=True)
 class Created:
-    """`manifest` is that of process 0, and `bytes` counts all processes."""
+    """The result of `create_backup`. `manifest` is that of process 0, and `bytes` counts all processes."""
 
     manifest: Manifest
     bytes: int
@@ -142,9 +145,10 @@ def _require_processes(data: str, processes: Sequence[int]) -> None:
 
 
 def _until_complete(copies: Sequence[_Copy], require_processes: Callable[[], None]) -> tuple[int, Completeness]:
-    """Step 2. Begins again if a node was started or stopped, or lowered a recovery point, or if a partition moved.
+    """Repeat step 2 until the backup is complete.
 
-    Returns `Manifest.moment_ms`, and what the copies have. The last of them is process 0."""
+    Begins again if a node was started or stopped, or lowered a recovery point, or if a partition moved. Returns
+    `Manifest.moment_ms`, and what the backups have. The last of `copies` is process 0."""
     lost: list[str] = []
     for _ in range(ATTEMPTS_MAX):
         require_processes()
@@ -189,7 +193,7 @@ def _copy_changes(copies: Sequence[_Copy]) -> tuple[int, Completeness]:
 
 
 class _Copy:
-    """The copy of one node. `returned` are the replicas that moved away and came back during step 2."""
+    """The backup of one node. `returned` are the replicas that moved away and came back during step 2."""
 
     def __init__(self, data: str, target: str) -> None:
         self._properties = read_meta_properties(ReadOnlyFilesystem(), data)
@@ -213,11 +217,13 @@ class _Copy:
     # --- step 2, in this order ---------------------------------------------------------------------------------------
 
     def begin(self) -> MetadataImage:
-        """Returns the metadata before any record is copied."""
+        """Begin step 2: copy the metadata and the high watermarks.
+
+        Returns the metadata, from before any record is copied."""
         self._seen = set(self.files)
         image = self.end()
         self._seen, self._identities, self.returned = set(), {}, []
-        # Before the records: a high watermark above the end of a log would mean that records were lost.
+        # Copied before the records: a high watermark above the end of a log would mean that records were lost.
         self._file(HIGH_WATERMARKS)
         return image
 
@@ -262,7 +268,7 @@ class _Copy:
         return copied_metadata(self._target, self.files)
 
     def finish(self, processes: Sequence[int], moment_ms: int) -> Manifest:
-        """Make the copy durable, and write its manifest."""
+        """Make the backup durable, and write its manifest."""
         sync_files(self._target, self.files)
         files = {name: (file.size, file.crc) for name, file in sorted(self.files.items())}
         cluster_id, node_id = self._properties.cluster_id, self._properties.node_id
@@ -275,7 +281,9 @@ class _Copy:
     def partitions(
         self, recovery_points: dict[tuple[str, int], int] | None = None, *, without: Iterable[str] = ()
     ) -> None:
-        """Without `recovery_points`, errors are ignored: a later call copies the partitions again."""
+        """Copy the directories of all partitions, except those in `without`.
+
+        Without `recovery_points`, errors are ignored: a later call copies the partitions again."""
         try:
             names = {name for name in os.listdir(self.data) if parse_directory_name(name) is not None} - set(without)
         except FileNotFoundError:
@@ -306,7 +314,9 @@ class _Copy:
         self._seen = {name for name in self._seen if not name.startswith(f"{directory}/")}
 
     def _partition(self, directory: str, recovery_point: int | None) -> None:
-        """Raises CorruptionError if records before `recovery_point` are damaged. The journal has all later ones."""
+        """Copy the directory of one partition.
+
+        Raises CorruptionError if records before `recovery_point` are damaged. The journal has all later ones."""
         names = sorted(os.listdir(f"{self.data}/{directory}"))
         logs = [name for name in names if name.endswith(".log")]
         for name in names:
@@ -454,15 +464,15 @@ def sync_files(directory: str, names: Iterable[str]) -> None:
 
 # How fast a backup copies: slowly while clients write, or at the rate of `--throttle`.
 #
-# The copy and the node compete for the disk and the processor. While clients write, the copy therefore pauses after
+# The backup and the node compete for the disk and the processor. While clients write, the backup therefore pauses after
 # each piece, for PAUSE_FACTOR times as long as the piece took. So it uses the same share of a fast and of a slow disk.
 # When nobody writes, it does not pause.
 
 OnCopied = Callable[[int], None]
 
-# With 9, the copy works a tenth of the time.
+# How much longer a pause is than the work before it. With 9, the backup works a tenth of the time.
 PAUSE_FACTOR = 9
-# Shorter work is added up, so that small files do not cause many short pauses.
+# The shortest work before a pause. Shorter work is added up, so that small files do not cause many short pauses.
 WORK_S_MIN = 0.002
 
 
@@ -504,7 +514,7 @@ def _last_write(directory: str) -> int:
 
 
 def at_most(bytes_per_second: int, on_copied: OnCopied, timer: Timer | None = None) -> OnCopied:
-    """Returns `on_copied` with pauses that limit the copy to this rate."""
+    """Returns `on_copied` with pauses that limit the backup to this rate."""
     timer = timer or Timer()
     began_s, total = timer.now_s(), 0
 

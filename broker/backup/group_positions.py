@@ -1,4 +1,4 @@
-"""Moves restored groups back that stand beyond the end of a partition. They would skip the records that come next."""
+"""Rewinds restored groups whose position is beyond the end of a partition. They would skip the next records."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ UNKNOWN = -1
 
 
 def rewind_consumer_groups(logs: RestoredLogs) -> list[str]:
-    """Returns the groups that had a committed offset beyond the end."""
+    """Lower committed offsets that are beyond the end of their partition. Returns the groups that had one."""
     rewound = set()
     for log in logs.of_topic(CONSUMER_OFFSETS):
         finish(load(log, log.log_end_offset, offsets := _Offsets()))
@@ -67,7 +67,7 @@ class _Offsets:
 
 
 def rewind_share_groups(logs: RestoredLogs) -> list[str]:
-    """Returns the groups that had a state for records beyond the end."""
+    """Drop share state about records beyond the end of their partition. Returns the groups that had some."""
     rewound = set()
     for log in logs.of_topic(SHARE_GROUP_STATE):
         finish(load(log, log.log_end_offset, states := _ShareStates()))

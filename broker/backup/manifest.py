@@ -67,7 +67,7 @@ def write_manifest(directory: str, manifest: Manifest) -> None:
 
 
 def read_manifest(directory: str) -> Manifest:
-    """Raises StorageError if this is no complete backup."""
+    """Read the manifest of a backup. Raises StorageError if this is no complete backup."""
     path = f"{directory}/{FILE_NAME}"
     try:
         with open(path, "rb") as file:

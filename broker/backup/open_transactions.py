@@ -36,7 +36,9 @@ from millstream.protocol.records import ControlType, end_transaction_marker
 
 @dataclass(slots=True)
 class EndedTransactions:
-    """`committed` and `aborted` are the partitions that got such a marker. `fenced` are transactional ids."""
+    """The result of `end_transactions`.
+
+    `committed` and `aborted` are the partitions that got such a marker. `fenced` are transactional ids."""
 
     committed: list[str] = field(default_factory=list)
     aborted: list[str] = field(default_factory=list)
@@ -44,7 +46,9 @@ class EndedTransactions:
 
 
 def end_transactions(logs: RestoredLogs, *, has_one_moment: bool) -> EndedTransactions:
-    """`has_one_moment`: the partitions have all records and markers that the coordinators know of."""
+    """End the open transactions in the restored logs, by the table above.
+
+    `has_one_moment`: the partitions have all records and markers that the coordinators know of."""
     epochs: dict[int, int] = {}
     open_ones: dict[PartitionLog, dict[int, ActiveProducer]] = defaultdict(dict)
     for log in logs.leading.values():
@@ -168,7 +172,7 @@ def _marker(producer: ActiveProducer, control_type: ControlType, now_ms: int) ->
 
 
 def _fenced(transaction: Transaction, epoch_in_partitions: int, now_ms: int) -> Transaction:
-    """The state with an epoch that no producer has. An open transaction is aborted after the start."""
+    """Returns the transaction with an epoch that no producer has. If it is open, it is aborted after the start."""
     is_open = transaction.state is TransactionState.ONGOING
     return replace(
         transaction,

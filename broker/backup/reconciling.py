@@ -36,7 +36,9 @@ OF_COORDINATORS = (CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE)
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """`segment_ends`: where the segments in the backup end, by node id and directory. They are older than `time_ms`."""
+    """The moment of the backup that a restore goes back to.
+
+    `segment_ends`: where the segments in the backup end, by node id and directory. They are older than `time_ms`."""
 
     time_ms: int
     segment_ends: Mapping[tuple[int, str], int]
@@ -44,7 +46,7 @@ class Moment:
 
 @dataclass(slots=True)
 class Reconciled:
-    """What was changed. `cut` are partitions. If some are `offline`, nothing was changed."""
+    """What `reconcile` has changed. `cut` are the truncated partitions. If some are `offline`, nothing was changed."""
 
     cut: list[str] = field(default_factory=list)
     transactions: EndedTransactions = field(default_factory=EndedTransactions)
@@ -59,7 +61,9 @@ def is_whole_cluster(image: MetadataImage, node_ids: set[int]) -> bool:
 
 
 def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImage, moment: Moment | None) -> Reconciled:
-    """`directories` are by node id. The first is that of the controller, which has `image` in its log `metadata`.
+    """Run the steps above on the restored data directories.
+
+    `directories` are by node id. The first is that of the controller, which has `image` in its log `metadata`.
 
     Raises StorageError."""
     logs = RestoredLogs(directories, image, time.time_ns() // 1_000_000)
@@ -82,7 +86,7 @@ def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImag
 
 
 def _go_back(logs: RestoredLogs, moment: Moment) -> list[str]:
-    """Returns the partitions that lost records."""
+    """Do step 1: truncate the logs to `moment`. Returns the partitions that lost records."""
     cut = []
     for key, log in logs.leading.items():
         kept_offset = min(moment.segment_ends.get((logs.leaders[key], str(log)), 0), log.log_end_offset)

@@ -60,7 +60,7 @@ from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, ite
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
-# Producers that got an id, but whose records were deleted since.
+# How many producer ids are skipped. Producers may have got an id although their records were deleted since.
 PRODUCER_IDS_SKIPPED = 1_000_000
 
 
@@ -88,7 +88,9 @@ class FoundPartition:
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """`cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster."""
+    """The result of `recover_partitions`.
+
+    `cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster."""
 
     node_id: int
     cluster_id: str
@@ -187,7 +189,7 @@ def _find_partitions(data: str, on_read: Callable[[int], None]) -> list[FoundPar
 
 
 def _topic_id(disk: Disk, directory: str) -> bytes | None:
-    """None if the creation of the partition was interrupted, before it had records."""
+    """Returns the topic id of a directory. None if its creation was interrupted before it had records."""
     path = f"{directory}/{METADATA_FILE}"
     has_records = any(name.endswith(".log") and disk.size(f"{directory}/{name}") for name in disk.list(directory))
     content = disk.read_if_exists(path) or b""
@@ -233,7 +235,7 @@ def _partition_counts(partitions: Sequence[FoundPartition]) -> dict[str, int]:
     for topic, indexes in found.items():
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         if internal is not None and len(indexes) < counts[topic]:
-            # The number decides where a group or transaction has its state.
+            # The partition count decides where a group or transaction has its state.
             counts[topic] = max(counts[topic], internal.num_partitions)
     return counts
 
@@ -264,7 +266,9 @@ def _new_metadata(
 
 
 def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:
-    """The metadata log gets its name last. Without it the node does not start, and the command can be repeated."""
+    """Write the new metadata log and `meta.properties`.
+
+    The metadata log gets its name last. Without it the node does not start, and the command can be repeated."""
     filesystem = OsFilesystem()
     incomplete = f"{data}/metadata.incomplete"
     for former in (

@@ -1,7 +1,7 @@
 """The logs of a restored service that does not run yet, opened as its nodes would open them.
 
 Of each partition, only the in-sync replica with the most records is changed. It becomes the leader and the only member
-of the in-sync set, and the other replicas copy the changes after the start.
+of the in-sync set, and the other replicas catch up with the changes after the start.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ R = TypeVar("R")
 
 
 class RestoredLogs:
-    """`leading` has the log of each partition that may be changed, and `leaders` its node. `offline` are the names of
+    """The open logs of all restored nodes.
+
+    `leading` has the log of each partition that may be changed, and `leaders` its node. `offline` are the names of
     partitions that cannot be opened. Then nothing may be changed, because the journals must stay."""
 
     def __init__(self, directories: Mapping[int, str], image: MetadataImage, now_ms: int) -> None:
@@ -40,7 +42,7 @@ class RestoredLogs:
         self.leaders: dict[TopicIdPartition, int] = {}
         for topic in image.topics_by_id.values():
             for partition in topic.partitions:
-                # A copy has the offsets and the producers of another cluster.
+                # Mirrored partitions are not changed: they have the offsets and the producers of another cluster.
                 if not image.mirror_of(topic.topic_id, partition.partition):
                     self._choose(topic.topic_id, partition)
 
@@ -76,7 +78,7 @@ class RestoredLogs:
         return 0 if copies is None else copies.end_offset
 
     def cut_followers(self) -> None:
-        """No other replica may have records at the offsets of what is appended from now on."""
+        """Truncate all replicas to their leader's end, so that none has records at the offsets of later appends."""
         for key, leader in self.leading.items():
             for _, log in self._replicas(key):
                 log.truncate_to(leader.log_end_offset)
@@ -112,7 +114,7 @@ class RestoredLogs:
             ends = {key: log.log_end_offset for key, log in logs.logs.items()}
             checkpoint.write({key: min(offset, ends.get(key, offset)) for key, offset in checkpoint.read().items()})
             logs.close()
-            # A replay of its entries would undo the changes.
+            # Replace the journal, because a replay of its entries would undo the changes.
             replace_journal(journal, filesystem, logs.data_directory).close()
 
     def abandon(self) -> None:

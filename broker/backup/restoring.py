@@ -46,14 +46,16 @@ from millstream.broker.platform.data_directory import DirectoryLock, create_priv
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed
 
-# Created by file systems in their root directory.
+# Names that an empty directory may have: file systems create them in their root directory.
 IGNORED = {"lost+found"}
 INCOMPLETE_METADATA = f"{METADATA}.incomplete"
 
 
 @dataclass(slots=True)
 class Checked:
-    """`missing`: partitions that are empty in the new cluster, because the node had no replica of them.
+    """The result of checking or restoring a backup.
+
+    `missing`: partitions that are empty in the new cluster, because the node had no replica of them.
 
     `segment_ends`: where the segments of each partition end, by node id and directory."""
 
@@ -122,7 +124,7 @@ def _check_files(backup: str, manifest: Manifest, checked: Checked, on_read: Cal
 
 
 def _check_log(path: str, size: int, crc: int, checked: Checked) -> int:
-    """Returns the end offset of the segment."""
+    """Verify the batches and the checksum of a segment. Returns the end offset of the segment."""
     disk = Disk(ReadOnlyFilesystem(), 1)
     position, offset, found = 0, int(os.path.basename(path)[:20]), 0
     for _, batch, header in verified_batches(disk, path, 0, size):
@@ -170,7 +172,7 @@ def restore_backup(
 
     With `as_new_cluster`, the node can then run without the other nodes of its cluster.
 
-    The metadata log is renamed last. Without it, a node does not start, so an incomplete copy is never used.
+    The metadata log is renamed last. Without it, a node does not start, so an incomplete restore is never used.
     Raises DirectoryInUse, StorageError and CorruptionError."""
     if os.path.isdir(data) and set(os.listdir(data)) - IGNORED:
         raise StorageError(f"{data} is not empty: a backup can only be restored into an empty directory")
@@ -228,7 +230,7 @@ def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: 
 
 
 def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) -> Reconciled:
-    """Changes nothing if the cluster has other nodes: their replicas would differ."""
+    """Call `reconcile` for the restored nodes, unless the cluster has other nodes, whose replicas would then differ."""
     metadata = f"{data}/{INCOMPLETE_METADATA}"
     image = read_metadata(OsFilesystem(), metadata)
     directories = {manifest.node_id: f"{data}{part}" for part, manifest in parts.items()}
@@ -284,7 +286,9 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
 
 
 def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
-    """The former cluster may still run. Its mirrors must not send the records of this one, too, and the restored topics
+    """Returns records that remove outgoing mirrors and pause incoming ones.
+
+    The former cluster may still run. Its mirrors must not send the records of this one, too, and the restored topics
     must not lose what their source has deleted since."""
     records: list[MetadataRecord] = []
     for name, mirror in image.mirrors.items():
