@@ -33,7 +33,7 @@ class MetadataDelta:
     def __init__(self, base: MetadataImage) -> None:
         self.base = base
         self.changed_broker_ids: set[int] = set()
-        # (resource type, resource name). Includes those of created and deleted topics.
+        # The (resource type, resource name) of changed configs. Includes those of created and deleted topics.
         self.changed_configs: set[tuple[int, str]] = set()
         self.changed_features: set[str] = set()
         # The new state of each changed partition in object storage, by (topic id, partition).
@@ -55,7 +55,7 @@ class MetadataDelta:
         self._scram_credentials = base.scram_credentials
         self._delegation_tokens = base.delegation_tokens
         self._configs: dict[tuple[int, str], dict[str, str]] = {}
-        # None while the entries are those of the base image.
+        # The changed access control entries. None while they are those of the base image.
         self._acls: set[Acl] | None = None
         # The entities whose quotas change.
         self._client_quotas: dict[QuotaEntity, dict[str, float]] = {}

@@ -10,7 +10,7 @@
 | | 30, Kafka's 4.3-IV0 | records of format 7 (eligible replicas, unclean elections) |
 | | 31, Kafka's 4.4-IV0 | records of format 8 (machines of brokers, mirrors), snapshots of format 2 |
 | | 32 | mirrors copy schemas from another registry; the formats of 31 |
-| | 33 | copies of mirrors can have a prefix, and access control lists can name networks; the formats of 31 |
+| | 33 | mirrored topics can have a prefix, and access control lists can name networks; the formats of 31 |
 | kraft.version | 1 | voters can be added and removed while the cluster runs; always 1 |
 | transaction.version | 0 | first generation of transactions (KIP-98) |
 | | 1 | `__transaction_state` has records of version 1 |
@@ -63,15 +63,16 @@ LEVELS: Mapping[int, Formats] = {
 FIRST_LEVEL, NEWEST_LEVEL = min(LEVELS), max(LEVELS)
 ACLS_MIN_LEVEL = 28
 TIERED_STORAGE_MIN_LEVEL = 29
-# Partitions have eligible replicas, and remember unclean elections.
+# From this level on, partitions have eligible replicas, and remember unclean elections.
 ELIGIBLE_REPLICAS_MIN_LEVEL = 30
 MACHINES_MIN_LEVEL = 31
 MIRRORS_MIN_LEVEL = 31
-# Mirrors also copy schemas over the interface of a registry. Earlier releases do not know their settings.
+# From this level on, mirrors also copy schemas over the interface of a registry. Earlier releases do not know their
+# settings.
 SCHEMA_COPIES_MIN_LEVEL = 32
-# The names of copies can have a prefix. Earlier releases do not know the setting.
+# From this level on, the names of mirrored topics can have a prefix. Earlier releases do not know the setting.
 TOPIC_PREFIXES_MIN_LEVEL = 33
-# ACLs can name networks. Earlier releases ignore these entries, also those that deny.
+# From this level on, ACLs can name networks. Earlier releases ignore these entries, also those that deny.
 NETWORK_ACLS_MIN_LEVEL = 33
 # From this level on, large appends are not written to the journal.
 SEGMENT_ONLY_MIN_LEVEL = 31

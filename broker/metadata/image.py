@@ -24,7 +24,7 @@ NO_LEADER = -1
 FeatureRange = tuple[int, int]
 
 NO_CONFIGS: Mapping[str, str] = MappingProxyType({})
-# A copy deletes only what its source has deleted.
+# Configs that override those of a mirrored topic, so that it deletes only what its source has deleted.
 CONFIGS_OF_COPIES = {"retention.ms": "-1", "retention.bytes": "-1", "remote.log.copy.disable": "true"}
 
 
@@ -45,23 +45,25 @@ class BrokerRegistration:
     directory_id: bytes = b""
     # Brokers with the same machine fail together. A broker without one has a machine of its own.
     machine: str | None = None
-    # It registered while the controller did not know whether the leaders of its partitions are alive. So it is still in
-    # sync, although it may lack records that they have committed.
+    # Whether the broker registered while the controller did not know if the leaders of its partitions are alive. So it
+    # is still in sync, although it may lack records that they have committed.
     awaits_leaders: bool = False
 
     @property
     def is_active(self) -> bool:
-        """Whether it can get new partitions and leadership."""
+        """Whether the broker can get new partitions and leadership."""
         return not self.fenced and not self.in_controlled_shutdown
 
     @property
     def machine_key(self) -> str | int:
-        """Equal for all brokers of one machine."""
+        """A key that is equal for all brokers of one machine."""
         return self.machine or self.node_id
 
 
 class PartitionImage(msgspec.Struct, frozen=True):
-    """A Struct is made in a fraction of the time that a frozen dataclass takes: one request may create thousands."""
+    """The replicas and the leader of one partition.
+
+    A Struct is made in a fraction of the time that a frozen dataclass takes: one request may create thousands."""
 
     partition: int
     replicas: tuple[int, ...]
@@ -117,7 +119,7 @@ class MetadataImage:
     # What object storage has, by (topic id, partition). Deleted topics stay here until their objects are removed.
     remote_logs: Mapping[tuple[bytes, int], RemoteLog] = field(default_factory=dict)
     mirrors: Mapping[str, Mirror] = field(default_factory=dict)
-    # By the id of the copy.
+    # Mirrored topics, by their topic id in this cluster.
     mirror_topics: Mapping[bytes, MirrorTopic] = field(default_factory=dict)
     # Offset of the last applied entry of the metadata log. The first entry has offset 1.
     metadata_offset: int = 0
@@ -127,7 +129,7 @@ class MetadataImage:
         return self.configs.get((RESOURCE_TOPIC, name), NO_CONFIGS)
 
     def log_configs(self, name: str) -> Mapping[str, str]:
-        """The same as the log of the topic applies them."""
+        """The configs that the topic's log applies: `topic_configs`, with overrides while the topic is mirrored."""
         configs = self.topic_configs(name)
         if not self.mirror_topics:
             return configs

@@ -90,7 +90,9 @@ class LeaderHints(Generic[E]):
         return list(self._endpoints.values())
 
     def add(self, response: PartitionResponse, topic: str | bytes, index: int) -> None:
-        """`topic` is a name or an id. Adds nothing if the client cannot reach a leader on its listener."""
+        """Add the current leader of a partition to its response.
+
+        `topic` is a name or an id. Adds nothing if the client cannot reach a leader on its listener."""
         topics = self._image.topics_by_name if isinstance(topic, str) else self._image.topics_by_id
         found = topics.get(topic)  # type: ignore[arg-type]  # the mapping fits the type of `topic`
         if found is None or not 0 <= index < len(found.partitions):

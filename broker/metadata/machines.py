@@ -19,5 +19,5 @@ def with_machine(fields: Iterable[TaggedField] | None, machine: str | None) -> l
 
 
 def machine_in(fields: Iterable[TaggedField] | None) -> str | None:
-    """None if the broker has a machine of its own."""
+    """Returns the machine in the tagged fields of a message. None if the broker has a machine of its own."""
     return dict(fields or ()).get(MACHINE_TAG, b"").decode(errors="replace") or None

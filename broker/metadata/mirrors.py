@@ -6,8 +6,8 @@ Names and numbers of the states are those of KIP-1279. A topic has a state, and 
         │ └──two histories──> FAILED ──recover──> LOG_TRUNCATION ──aligned──> MIRRORING
         └──promote, failover──> STOPPING ──transactions ended──> STOPPED
 
-A copy accepts records of clients only when it is STOPPED. The leader of a partition does the work of a state and then
-reports to the controller, which decides about the next one.
+A mirrored topic accepts records of clients only when it is STOPPED. The leader of a partition does the work of a state
+and then reports to the controller, which decides about the next one.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ EVENTS_MAX = 10
 
 
 class MirrorState(IntEnum):
-    LOG_TRUNCATION = 0  # the copy is cut where it differs from the source
+    LOG_TRUNCATION = 0  # the mirrored partition is cut where it differs from the source
     EPOCH_FENCING = 1
     MIRRORING = 2
     PAUSING = 3
@@ -35,15 +35,15 @@ class MirrorState(IntEnum):
 
 
 class MirrorEventKind(IntEnum):
-    """Why a copy lacks something that its source has or had."""
+    """Why a mirrored partition lacks something that its source has or had."""
 
     EXPIRED = 0  # the source deleted these records before they were copied
-    CUT = 1  # the copy had these records, and the source did not
+    CUT = 1  # the mirrored partition had these records, and the source did not
     TOMBSTONES = 2  # the source may have removed tombstones before they were copied, so deleted keys live on here
 
 
 class MirrorEvent(msgspec.Struct, frozen=True, array_like=True):
-    """Something that a reader of the copy should know. It concerns the offsets from `offset` to `end_offset`."""
+    """Something that a reader of a mirrored partition should know, about the offsets from `offset` to `end_offset`."""
 
     kind: int
     at_ms: int
@@ -52,7 +52,7 @@ class MirrorEvent(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Mirror(msgspec.Struct, frozen=True):
-    """`settings` are texts, as the user gave them. They can have passwords.
+    """A mirror of another cluster. `settings` are texts, as the user gave them. They can have passwords.
 
     `deleted_topics` were promoted and then deleted here, so they are not copied again. `deleted_copies` has the
     ids of topics that were deleted before that. They are copied again, with other ids: brokers that were away can still
@@ -74,10 +74,10 @@ class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
     # A `MirrorState`. -1: that of the topic.
     state: int = -1
     reason: str = ""
-    # The end of what was copied, and the source's leader epoch there. -1 until the copy stops.
+    # The end of what was copied, and the source's leader epoch there. -1 until mirroring stops.
     end_offset: int = -1
     leader_epoch: int = -1
-    # The records that the source deleted before they were copied, since the copy began.
+    # The number of records that the source deleted before they were copied, since mirroring began.
     lost_records: int = 0
     events: tuple[MirrorEvent, ...] = ()
 
@@ -87,14 +87,14 @@ NO_PARTITIONS: Mapping[int, MirrorPartition] = MappingProxyType({})
 
 
 class MirrorTopic(msgspec.Struct, frozen=True):
-    """The copy of a topic."""
+    """A mirrored topic."""
 
     mirror: str
-    topic_id: bytes  # of the copy
-    # b"" if the source does not have topic ids.
+    topic_id: bytes  # in this cluster
+    # The topic's id in the source cluster. b"" if the source does not have topic ids.
     source_topic_id: bytes
     state: int
-    # Why it failed.
+    # Why mirroring failed.
     reason: str = ""
     partitions: Mapping[int, MirrorPartition] = NO_PARTITIONS
 

@@ -1,4 +1,4 @@
-"""Mirrors and their copies while a delta changes them."""
+"""Mirrors and mirrored topics while a delta changes them."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ class MirrorsDelta:
         self._base = base
         # The mirrors after the records so far.
         self.mirrors: Mapping[str, Mirror] = base.mirrors
-        # None while the copies are those of the base image.
+        # The changed mirrored topics. None while they are those of the base image.
         self._topics: dict[bytes, MirrorTopic] | None = None
         self.changed: set[str] = set()
-        # The ids of copies that are new, have another state, or are ordinary topics now.
+        # The ids of mirrored topics that are new, have another state, or are ordinary topics now.
         self.changed_topics: set[bytes] = set()
-        # (topic id, partition) of what was reported about single partitions of copies.
+        # (topic id, partition) of what was reported about single mirrored partitions.
         self.changed_partitions: set[tuple[bytes, int]] = set()
 
     @property
     def topics(self) -> Mapping[bytes, MirrorTopic]:
-        """The copies after the records so far."""
+        """The mirrored topics after the records so far."""
         return self._base.mirror_topics if self._topics is None else self._topics
 
     def _changing_topics(self) -> dict[bytes, MirrorTopic]:
@@ -77,7 +77,7 @@ class MirrorsDelta:
         self.changed_partitions.add((record.topic_id, record.partition))
 
     def topic_removed(self, topic_id: bytes, name: str) -> None:
-        """A topic was deleted. If it was a copy, the mirror remembers that."""
+        """Forget a deleted topic. If it was mirrored, its mirror remembers the deletion."""
         copy = self.topics.get(topic_id)
         if copy is None:
             return

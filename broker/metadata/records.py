@@ -23,8 +23,8 @@ from millstream.protocol.config_numbers import ResourceType
 
 # Format 2 added addresses of quorum members, and adding and removing replicas. Format 3 added features of brokers.
 # Format 4 added directory ids. Format 5 added access control lists, SCRAM credentials, delegation tokens and client
-# quotas. Format 6 added the copies of segments in object storage. Format 7 added eligible replicas and the epochs of
-# unclean elections. Format 8 added machines of brokers, and mirrors.
+# quotas. Format 6 added remote segments. Format 7 added eligible replicas and the epochs of unclean elections. Format 8
+# added machines of brokers, and mirrors.
 FORMAT_VERSION = 8
 
 # Resource types with configs in the metadata. Plain numbers, as in the records.
@@ -101,7 +101,7 @@ class BrokerChangeRecord(_Record, frozen=True, tag="broker_change"):
     in_controlled_shutdown: bool | None = None
     # Ends `BrokerRegistration.awaits_leaders`.
     leaders_are_known: bool = False
-    # The broker registered before metadata.version allowed it.
+    # The machine of a broker that registered before metadata.version allowed this field.
     machine: str | None = None
 
 
@@ -234,7 +234,7 @@ class RemoveDelegationTokenRecord(_Record, frozen=True, tag="remove_delegation_t
 
 
 class RemoteSegmentRecord(_Record, frozen=True, tag="remote_segment"):
-    """A copy of a segment in object storage is new, or has another state (KIP-405)."""
+    """A remote segment is new, or has another state (KIP-405)."""
 
     topic_id: bytes
     partition: int
@@ -243,7 +243,7 @@ class RemoteSegmentRecord(_Record, frozen=True, tag="remote_segment"):
 
 
 class RemoveRemoteSegmentsRecord(_Record, frozen=True, tag="remove_remote_segments"):
-    """Copies of segments were deleted from object storage."""
+    """Remote segments were deleted from object storage."""
 
     topic_id: bytes
     partition: int
@@ -279,7 +279,7 @@ class RemoveMirrorRecord(_Record, frozen=True, tag="remove_mirror"):
 
 
 class MirrorTopicRecord(_Record, frozen=True, tag="mirror_topic"):
-    """A topic is the copy of a mirror now, or this copy has another state. Its partitions then have that state, too."""
+    """A topic is mirrored now, or a mirrored topic has another state. Its partitions then have that state, too."""
 
     topic_id: bytes
     mirror: str
@@ -289,7 +289,7 @@ class MirrorTopicRecord(_Record, frozen=True, tag="mirror_topic"):
 
 
 class MirrorPartitionRecord(_Record, frozen=True, tag="mirror_partition"):
-    """What is known of one partition of a copy. Replaces what was known before."""
+    """What is known of one mirrored partition. Replaces what was known before."""
 
     topic_id: bytes
     partition: int
@@ -299,8 +299,8 @@ class MirrorPartitionRecord(_Record, frozen=True, tag="mirror_partition"):
 class LeaderEpochRecord(_Record, frozen=True, tag="leader_epoch"):
     """The leader of a partition begins a new leader epoch. Those in between are not used.
 
-    The leader epoch of a copy is never below that of its source. Consumers that move to the copy would otherwise wait
-    for the epoch that they know."""
+    The leader epoch of a mirrored partition is never below that of its source. Consumers that move to this cluster
+    would otherwise wait for the epoch that they know."""
 
     topic_id: bytes
     partition: int
@@ -341,7 +341,7 @@ MetadataRecord = (
 
 
 class _Envelope(msgspec.Struct, frozen=True, array_like=True):
-    """Decoded in two steps: the format version shows whether the records can be decoded."""
+    """A log entry whose records are not decoded yet: the format version shows first whether they can be."""
 
     format_version: int
     records: msgspec.Raw

@@ -6,7 +6,7 @@ A partition is copied segment by segment. Each attempt has an id of its own and 
        └───────────interrupted, or replaced─────┘
 
 Kafka calls them COPY_SEGMENT_STARTED, COPY_SEGMENT_FINISHED, DELETE_SEGMENT_STARTED and DELETE_SEGMENT_FINISHED. The
-metadata log has them, so every node knows the copies, and a new leader continues where the former one stopped.
+metadata log has them, so every node knows the remote segments, and a new leader continues where the former one stopped.
 
 Invariants of a `RemoteLog`:
 
@@ -45,7 +45,7 @@ class RemoteChange(IntEnum):
 
 
 class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
-    """One attempt to copy a segment. End offsets are exclusive."""
+    """A remote segment: one attempt to upload a segment. End offsets are exclusive."""
 
     segment_id: bytes  # a fresh random number for each attempt
     leader_epoch: int  # of the leader that copies it
@@ -54,7 +54,7 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
     end_offset: int
     size_bytes: int  # of the segment file
     max_timestamp: int  # -1 if no record has one
-    copied_ms: int  # when the copy began. The age of a segment without timestamps
+    copied_ms: int  # when the upload began. The age of a segment without timestamps
     epochs: tuple[tuple[int, int], ...]  # the leader epochs of its records, each with its first offset here
 
     @property
@@ -63,7 +63,7 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
 
 
 class RemoteLog(msgspec.Struct, frozen=True):
-    """The copies of one partition."""
+    """The remote segments of one partition."""
 
     # Records below this offset are deleted, remote and local: by retention, or by DeleteRecords.
     log_start_offset: int = 0

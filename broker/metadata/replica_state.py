@@ -33,8 +33,10 @@ class ReplicaState(IntEnum):
 
 
 class ReplicaReport(NamedTuple):
-    """`leader_epoch` is that of the partition in the broker's metadata. `last_epoch` and `end_offset` describe the end
-    of its log."""
+    """What a broker reports about one of its replicas.
+
+    `leader_epoch` is that of the partition in the broker's metadata. `last_epoch` and `end_offset` describe the end of
+    its log."""
 
     state: ReplicaState
     leader_epoch: int
@@ -49,12 +51,15 @@ ReplicaReports = Mapping[tuple[bytes, int], ReplicaReport]
 # `PartitionImage.last_directory` if the broker of the last in-sync replica has the same directory as before, but lost
 # records of this partition. It is the id of no directory, so older versions of the program elect no leader either.
 FILES_LOST = b"\xff" * 16
-# The same, if the last in-sync replica may be an old copy of its files. It leads if no eligible replica is left.
+# `PartitionImage.last_directory` if the last in-sync replica may have an old version of its files. It leads if no
+# eligible replica is left.
 MAY_BE_OLD = b"\xfe" * 16
 
 
 class AwaitedReplica(NamedTuple):
-    """`lost_files`: the node came back without all records of the partition, so its files must be restored."""
+    """A replica that a partition without a leader waits for.
+
+    `lost_files`: the node came back without all records of the partition, so its files must be restored."""
 
     node_id: int
     lost_files: bool

@@ -16,7 +16,7 @@ from millstream.broker.security import DelegationToken, ScramCredential
 
 _OFFSET_BYTES = 8
 
-# Snapshots do not record which broker got the last block of producer ids.
+# The broker id for the last block of producer ids: snapshots do not record which broker got it.
 _NO_BROKER = -1
 
 

@@ -31,7 +31,7 @@ class PartitionChange:
 
 
 class _TopicInProgress:
-    """A topic while the delta changes it. Its partitions are a list until then."""
+    """A topic while the delta changes it. Its partitions are a list until the delta is complete."""
 
     __slots__ = ("name", "partitions", "topic_id")
 
@@ -63,7 +63,7 @@ class TopicsDelta:
         self._topics[record.topic_id] = _TopicInProgress(record.name, record.topic_id)
 
     def remove(self, topic_id: bytes) -> str:
-        """Returns the name of the topic."""
+        """Remove a topic. Returns its name."""
         in_progress = self._topics.pop(topic_id, None)
         base = self._base.topics_by_id.get(topic_id)
         if base is not None:
@@ -156,7 +156,7 @@ class TopicsDelta:
             self.deleted.append(topic)
         for topic_id, in_progress in self._topics.items():
             topic = in_progress.image()
-            # The copy of a mirror can be deleted and created again with the same id.
+            # A mirrored topic can be deleted and created again with the same id.
             previous = None if topic_id in self._removed_ids else base.topics_by_id.get(topic_id)
             by_name[topic.name] = topic
             by_id[topic_id] = topic
