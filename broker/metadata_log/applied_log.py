@@ -16,7 +16,9 @@ from millstream.wal import StorageError
 
 
 class AppliedLog:
-    """`index` is that of the last applied entry of any kind, and `image` is the image at that entry.
+    """The applied part of the metadata log.
+
+    `index` is that of the last applied entry of any kind, and `image` is the image at that entry.
 
     While subscribers still react to a change, the publisher's image is newer."""
 
@@ -27,7 +29,7 @@ class AppliedLog:
         self.index = 0
 
     def apply(self, entries: Sequence[Entry]) -> Steps[None]:
-        """Raises UnknownMetadata."""
+        """Apply committed entries to the image. Raises UnknownMetadata."""
         changes = [entry for entry in entries if entry.kind is EntryKind.NORMAL]
         batches = []
         for entry in changes:
@@ -41,7 +43,7 @@ class AppliedLog:
         self._reached(entries[-1].index)
 
     def load(self, snapshot: Snapshot) -> Steps[None]:
-        """Raises UnknownMetadata."""
+        """Replace the image by that of a snapshot. Raises UnknownMetadata."""
         _, records = decode_snapshot(snapshot.content)
         require_supported(records)
         yield from self._publisher.replace(records, snapshot.metadata.index)
@@ -51,7 +53,7 @@ class AppliedLog:
         await self._waiters.wait(index, self.index)
 
     def fail(self, failure: KafkaError) -> None:
-        """No further entries are applied: waiting calls raise `failure`."""
+        """Make waiting calls raise `failure`, because no further entries are applied."""
         self._waiters.fail(failure)
 
     def _reached(self, index: int) -> None:
@@ -85,7 +87,7 @@ class OffsetWaiters:
                 future.set_result(None)
 
     def fail(self, failure: KafkaError) -> None:
-        """No further entries are applied: waiting calls raise `failure`."""
+        """Make waiting calls raise `failure`, because no further entries are applied."""
         self._failure = failure
         for _, _, future in self._waiting:
             if not future.done():

@@ -31,12 +31,15 @@ logger = logging.getLogger(__name__)
 
 DELAY_S_MIN = 0.005
 FIRST_S = 0.05
-# Long enough for a node with data that is started together with the new ones: it answers after it has opened its log.
+# How long a voter without a log waits for the other voters. Long enough for a node with data that is started together
+# with the new ones: it answers after it has opened its log.
 WAIT_S = 5.0
 
 
 class ElectionPolicy:
-    """`may_begin_cluster`: see QuorumSettings. `on_change` is called after an election has started."""
+    """Decides when this node votes, and starts early elections.
+
+    `may_begin_cluster`: see QuorumSettings. `on_change` is called after an election has started."""
 
     def __init__(
         self,

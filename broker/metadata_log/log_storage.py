@@ -44,7 +44,7 @@ def unpack_restored(payload: Buffer) -> tuple[int, int]:
 
 
 def open_log(filesystem: Filesystem, directory: str, settings: QuorumSettings) -> LogStorage:
-    """Raises StorageError."""
+    """Open the metadata log in `directory`. Raises StorageError."""
     return LogStorage(filesystem, directory, bootstrap=settings.bootstrap, limits=settings.limits)
 
 
@@ -72,7 +72,7 @@ class LogStorage:
         bootstrap: Configuration,
         limits: JournalLimits,
     ):
-        """Raises StorageError, and CorruptionError if files are missing or damaged."""
+        """Open and load the log. Raises StorageError, and CorruptionError if files are missing or damaged."""
         self._directory = directory
         self._bootstrap = bootstrap
         self._snapshot_file = SnapshotFile(filesystem, directory)
@@ -84,7 +84,7 @@ class LogStorage:
         self._sequences: list[int] = []
         # Entries up to this index are no longer in `_entries`. The term is kept for the consistency check.
         self._compacted_index = 0
-        # None if the log was trimmed before this start.
+        # The term of the entry at `_compacted_index`. None if the log was trimmed before this start.
         self._compacted_term: int | None = 0
         self._chunks: list[bytes] = []
         self._staged_sequences: list[list[int]] = []
@@ -92,7 +92,7 @@ class LogStorage:
         # Index of the snapshot in the file. Used by the worker thread only.
         self._file_index = self.snapshot().index
         self._journal = Journal.open(filesystem, directory, limits)
-        # The directory had neither a log nor a vote when this node started.
+        # Whether the directory had neither a log nor a vote when this node started.
         self.began_empty = self._journal.durable_sequence == 0 and self._snapshot is None
         try:
             if self.began_empty:
@@ -264,7 +264,9 @@ class LogStorage:
             self._file_index = snapshot.metadata.index
 
     def written(self, ready: Ready, snapshot: Snapshot | None) -> None:
-        """This Ready is durable: update the state in memory. Called on the event loop, in the order of the Readies."""
+        """Update the state in memory, now that this Ready is durable.
+
+        Called on the event loop, in the order of Readies."""
         sequences = self._staged_sequences.pop(0)
         if ready.hard_state is not None:
             self._hard_state = ready.hard_state
@@ -275,7 +277,9 @@ class LogStorage:
             self._place(ready.entries, sequences)
 
     def install_own(self, snapshot: Snapshot) -> int:
-        """The node's own snapshot is durable: discard entries that the one before it covers. Called on the event loop.
+        """Adopt this node's own durable snapshot, and discard the entries that the previous snapshot covers.
+
+        Called on the event loop.
 
         Later entries stay, so that a member that is slightly behind still gets entries instead of a snapshot.
         Returns the journal sequence below which nothing is needed."""
@@ -289,7 +293,9 @@ class LogStorage:
         return self._sequences[0] if self._sequences else self._journal.next_sequence
 
     def commit_and_trim(self, below_sequence: int) -> None:
-        """Called on the worker thread. Raises StorageError."""
+        """Commit what is staged, and trim the journal below `below_sequence`.
+
+        Called on the worker thread. Raises StorageError."""
         self.commit()
         self._journal.trim(below_sequence)
 

@@ -29,7 +29,7 @@ class WrongDirectory(Exception):
 
 @dataclass(frozen=True, slots=True)
 class MetaProperties:
-    """`cluster_id` is "" if it is not known yet."""
+    """The contents of `meta.properties`. `cluster_id` is "" if it is not known yet."""
 
     cluster_id: str
     node_id: int
@@ -91,7 +91,9 @@ def check_meta_properties(filesystem: Filesystem, data_directory: str, *, node_i
 
 
 def read_meta_properties(filesystem: Filesystem, data_directory: str) -> MetaProperties:
-    """Raises StorageError, and WrongDirectory if this is not the data directory of a node."""
+    """Returns the contents of the file, which must exist.
+
+    Raises StorageError, and WrongDirectory if this is not the data directory of a node."""
     properties = find_meta_properties(filesystem, data_directory)
     if properties is None:
         raise WrongDirectory(f"{data_directory} is not the data directory of a node: {FILE_NAME} is missing")
@@ -99,7 +101,9 @@ def read_meta_properties(filesystem: Filesystem, data_directory: str) -> MetaPro
 
 
 def find_meta_properties(filesystem: Filesystem, data_directory: str) -> MetaProperties | None:
-    """Returns None if the file does not exist. Raises StorageError, and WrongDirectory if it is invalid."""
+    """Returns the contents of the file, or None if it does not exist.
+
+    Raises StorageError, and WrongDirectory if it is invalid."""
     path = f"{data_directory}/{FILE_NAME}"
     data = read_atomic(filesystem, path)
     return None if data is None else _decode(path, data)

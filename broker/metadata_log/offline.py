@@ -104,7 +104,7 @@ def read_metadata(filesystem: Filesystem, directory: str) -> MetadataImage:
 
 
 def _everything_in(storage: LogStorage) -> MetadataImage:
-    """Raises UnknownMetadata."""
+    """Returns the image after the snapshot and all entries, committed or not. Raises UnknownMetadata."""
     delta = MetadataDelta(EMPTY_IMAGE)
     if storage.newest is not None:
         _replay(delta, decode_snapshot(storage.newest.content)[1])

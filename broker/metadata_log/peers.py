@@ -11,7 +11,7 @@ from millstream.raft import Configuration, Message, Status
 
 
 class Peers:
-    """`transport` is None if there are no other nodes."""
+    """The other members of the quorum. `transport` is None if there are no other nodes."""
 
     def __init__(self, node_id: int, transport: Transport | None) -> None:
         self._node_id = node_id

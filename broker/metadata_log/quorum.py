@@ -11,9 +11,9 @@ from millstream.broker.metadata import MetadataPublisher, MetadataRecord
 from millstream.raft import NO_DIRECTORY, Configuration, RaftConfig
 from millstream.wal import JournalLimits
 
-# Limits the log that is replayed at startup to twice this size.
+# Bytes of entries between two snapshots. The log that is replayed at startup is at most twice this size.
 SNAPSHOT_INTERVAL_BYTES = 4 << 20
-# A proposal has a few hundred bytes. If more than this many wait, disks or network are too slow.
+# Limit of pending proposals. Each has a few hundred bytes. If more wait, disks or network are too slow.
 PROPOSALS_MAX = 10_000
 
 LIMITS = JournalLimits(
@@ -23,7 +23,9 @@ LIMITS = JournalLimits(
 
 @dataclass(frozen=True, slots=True)
 class QuorumSettings:
-    """`bootstrap`: the quorum according to the configuration. It applies until the log has a configuration."""
+    """The settings of the metadata log.
+
+    `bootstrap` is the quorum according to the node's configuration. It applies until the log has a configuration."""
 
     bootstrap: Configuration
     directory_id: bytes = NO_DIRECTORY
@@ -48,7 +50,7 @@ class QuorumSettings:
 
 
 class Quorum(Protocol):
-    """Called from the event-loop thread only."""
+    """The metadata log, as the code that proposes changes sees it. Called from the event-loop thread only."""
 
     @property
     def is_leader(self) -> bool:

@@ -53,7 +53,8 @@ logger = logging.getLogger(__name__)
 STOP_TIMEOUT_S = 1.0
 # Committed entries up to this size change the image together. A request that waits for one waits for all of them.
 APPLY_BATCH_BYTES_MAX = 64 << 10
-# Sending a larger entry would delay heartbeats so much that the quorum elects another leader. Kafka has the same limit.
+# Limit of one entry. Sending a larger one would delay heartbeats so much that the quorum elects another leader. Kafka
+# has the same limit.
 ENTRY_BYTES_MAX = 8 << 20
 # The only voter proposes nothing if the disk has less space. A start needs more.
 FREE_BYTES_MIN = 128 << 10
@@ -96,7 +97,7 @@ class RaftQuorum:
         self._active_term = -1
         self._applied = AppliedLog(MetadataPublisher())
         self._pending = PendingProposals()
-        # In log order. One task applies them all, in steps.
+        # Readies that wait to be applied, in log order. One task applies them all, in steps.
         self._to_apply: deque[tuple[Ready, Snapshot | None]] = deque()
         self._applying: asyncio.Future[None] | None = None
         self._ticker: asyncio.TimerHandle | None = None
@@ -250,7 +251,7 @@ class RaftQuorum:
     # --- proposals and reads -------------------------------------------------------------------------------------
 
     def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[None]:
-        """Raises KafkaError, for example RECORD_LIST_TOO_LARGE."""
+        """Append `records` as one entry, see `Quorum.propose`. Raises KafkaError, for example RECORD_LIST_TOO_LARGE."""
         assert records, "an entry contains records"
         entry = encode_records(records)
         if len(entry) > ENTRY_BYTES_MAX:
@@ -281,7 +282,10 @@ class RaftQuorum:
         return self._pending.expect_proposal(proposal_id)
 
     def _require_space(self) -> None:
-        """A failed write would end the only controller, and with it all reads. Other voters would take over."""
+        """Raise KafkaError if this node is the only voter, and its disk is nearly full.
+
+        A failed write would end the only controller, and with it all reads. If there are other voters, they take
+        over."""
         if len(self.configuration.voters) > 1:
             return
         try:
@@ -346,7 +350,7 @@ class RaftQuorum:
         self.watch.peer_connected(node_id)
 
     def peer_lost(self, node_id: int) -> None:
-        """The connection to this node broke and could not be made again."""
+        """Handle a connection to `node_id` that broke and could not be made again."""
         if not self._is_running:
             return
         if node_id == self._soft.leader:

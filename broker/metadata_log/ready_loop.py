@@ -32,7 +32,9 @@ _Staged = tuple[Ready, Snapshot | None]
 
 
 class ReadyLoop:
-    """`process_ready(ready, snapshot)` applies a Ready. `on_failure` is called once, with the error that ended it."""
+    """Processes the Readies of the Raft core.
+
+    `process_ready(ready, snapshot)` applies a Ready. `on_failure` is called once, with the error that ended it."""
 
     def __init__(
         self,
@@ -148,7 +150,9 @@ logger = logging.getLogger(__name__)
 
 
 class SnapshotTaker:
-    """`state` returns an image, and the index of the last entry that it contains."""
+    """Takes a snapshot and trims the log whenever the log has grown by `interval_bytes`.
+
+    `state` returns an image, and the index of the last entry that it contains."""
 
     def __init__(
         self,
@@ -170,14 +174,14 @@ class SnapshotTaker:
         self._task: asyncio.Task[None] | None = None
 
     def applied(self, size_bytes: int) -> None:
-        """Entries of this total size were applied. Starts a snapshot when enough have collected."""
+        """Count the bytes of applied entries. Starts a snapshot when enough have collected."""
         self._bytes += size_bytes
         if self._bytes >= self._interval_bytes and self._task is None:
             self._bytes = 0
             self._task = asyncio.get_running_loop().create_task(self._run(), name="metadata-snapshot")
 
     def restored(self) -> None:
-        """A snapshot from another node replaced the log."""
+        """Start counting bytes again, because a snapshot from another node has replaced the log."""
         self._bytes = 0
 
     async def stop(self) -> None:
@@ -197,7 +201,9 @@ class SnapshotTaker:
             self._task = None
 
     async def _take(self) -> None:
-        """The worker encodes the immutable image while the event loop continues. Writes to the log wait meanwhile."""
+        """Write a snapshot of the applied image, and trim the log.
+
+        The worker encodes the immutable image while the event loop continues. Writes to the log wait meanwhile."""
         image, index = self._state()
         configuration, term = self._node.configuration_at(index), self._storage.term(index)
         if configuration is None or term is None or index <= self._storage.snapshot().index:

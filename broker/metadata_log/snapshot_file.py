@@ -52,7 +52,9 @@ def snapshot_of(
     configuration: Configuration,
     terms: tuple[tuple[int, int], ...] = (),
 ) -> Snapshot:
-    """`image` is the state after the entry at `index`. May run on a worker thread, because the image is immutable.
+    """Encode a snapshot of `image`, the state after the entry at `index`.
+
+    May run on a worker thread, because the image is immutable.
 
     `terms`: see `SnapshotMetadata`. The default is for a new log."""
     content, file_format = encode_snapshot(image), allowed_formats(image).snapshot_format
@@ -68,7 +70,7 @@ class SnapshotFile:
         self.path = f"{directory}/snapshot"
 
     def read(self) -> Snapshot | None:
-        """Returns None if there is no snapshot yet. Raises StorageError."""
+        """Returns the snapshot in the file, or None if there is none yet. Raises StorageError."""
         data = read_checked(self._filesystem, self.path)
         if data is None:
             return None

@@ -25,15 +25,15 @@ VERSION = 0
 # The response has the cluster id from version 1 on.
 VERSION_WITH_CLUSTER_ID = 1
 VERSION_WITH_INCARNATION = 3
-# Kept while a connection is being made. Enough for an election, not for replicating a log.
+# How many messages are kept while a connection is being made. Enough for an election, not for replicating a log.
 MESSAGES_KEPT_MAX = 64
 LOST_GRACE_S = 0.2
-# Long, because a timeout closes the connection, and a slow node must keep it.
+# The timeout of a probe. It is long, because a timeout closes the connection, and a slow node must keep it.
 PROBE_TIMEOUT_MS = 60_000.0
 
 
 class Transport(Protocol):
-    """The network as the driver uses it."""
+    """The network as `RaftQuorum` uses it."""
 
     def send(self, messages: Sequence[Message]) -> None: ...
 
@@ -51,19 +51,21 @@ class Transport(Protocol):
 
 
 class ConnectionObserver(Protocol):
-    """Callbacks about connections. The driver implements it."""
+    """Callbacks about connections. `RaftQuorum` implements it."""
 
     def peer_connected(self, node_id: int) -> None: ...
 
     def peer_lost(self, node_id: int) -> None: ...
 
     def peer_unreachable(self, node_id: int) -> None:
-        """Messages to this node were dropped."""
+        """Called when messages to this node were dropped."""
         ...
 
 
 class RaftTransport:
-    """`cluster_id` returns None if it is not known yet. `own_address` is that of this node's controller listener."""
+    """Implements `Transport` with one connection to each member.
+
+    `cluster_id` returns None if it is not known yet. `own_address` is that of this node's controller listener."""
 
     def __init__(
         self,
@@ -167,7 +169,7 @@ class _Peer:
     ) -> None:
         self.node_id = node_id
         self.connection = connection
-        # None until the node has answered.
+        # The other node's cluster id. None until it has answered.
         self.cluster_id: str | None = None
         self._request = request
         self._observer = observer

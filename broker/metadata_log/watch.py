@@ -16,7 +16,9 @@ class LeadershipState(Protocol):
 
 
 class LeadershipWatch:
-    """`on_active` callbacks get True when this node becomes the active controller, and False when it ceases to be."""
+    """Callbacks and futures that wait for changes of leadership.
+
+    `on_active` callbacks get True when this node becomes the active controller, and False when it ceases to be."""
 
     def __init__(self) -> None:
         # Nodes whose connection broke and could not be made again.
@@ -28,7 +30,8 @@ class LeadershipWatch:
         self._on_active: list[Callable[[bool], None]] = []
         self._on_leader: list[Callable[[], None]] = []
         self._on_lost: list[Callable[[int], None]] = []
-        # In order. Each request to the controller waits for a change, and gives up when it is answered.
+        # The futures of `changed`, in order. Each request to the controller waits for a change, and gives up when it is
+        # answered.
         self._waiting: dict[asyncio.Future[None], None] = {}
         self._waiting_for_members: dict[asyncio.Future[None], None] = {}
         self._awaited: tuple[int, asyncio.Future[None]] | None = None
@@ -61,7 +64,7 @@ class LeadershipWatch:
         self._waiting_for_members.pop(future, None)
 
     def reconfigured(self) -> None:
-        """The quorum has another configuration."""
+        """Complete the futures of `members_changed`, because the quorum has another configuration."""
         waiting, self._waiting_for_members = self._waiting_for_members, {}
         for future in waiting:
             if not future.done():
