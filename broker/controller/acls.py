@@ -17,13 +17,16 @@ from millstream.broker.metadata import (
 from millstream.broker.security import Acl, AclFilter
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# A request is applied as a whole, so that its records must fit into one entry of the metadata log.
+# Limit of the ACL changes in one request. It is applied as a whole, so its records must fit into one entry of the
+# metadata log.
 CHANGES_PER_REQUEST_MAX = 10_000
 COMPARED_PER_STEP = 500
 
 
 def decide_create_acls(image: MetadataImage, acls: Iterable[Acl]) -> list[AclRecord]:
-    """Entries that exist already are no error. Raises KafkaError UNSUPPORTED_VERSION or POLICY_VIOLATION."""
+    """Returns the records that add these entries.
+
+    Entries that exist already are no error. Raises KafkaError UNSUPPORTED_VERSION or POLICY_VIOLATION."""
     require_level(image, ACLS_MIN_LEVEL, "ACLs need")
     added = [acl for acl in dict.fromkeys(acls) if acl not in image.acls]
     _check_count(len(added))
@@ -33,7 +36,9 @@ def decide_create_acls(image: MetadataImage, acls: Iterable[Acl]) -> list[AclRec
 
 
 def decide_delete_acls(image: MetadataImage, acls: Iterable[Acl]) -> list[RemoveAclRecord]:
-    """Entries that were deleted in the meantime are no error. Raises KafkaError POLICY_VIOLATION for too many."""
+    """Returns the records that remove these entries.
+
+    Entries that were deleted in the meantime are no error. Raises KafkaError POLICY_VIOLATION for too many."""
     removed = [acl for acl in dict.fromkeys(acls) if acl in image.acls]
     _check_count(len(removed))
     return [RemoveAclRecord(acl) for acl in removed]

@@ -20,10 +20,10 @@ NAMED_PARTITIONS_MAX = 10
 
 
 class BrokerChanges:
-    """Proposes them only while a majority of the voters is connected.
+    """Proposes changes of brokers and leaders, but only while a majority of the voters is connected.
 
-    Without it, this controller may fail before it has one again. The next one would then commit a smaller in-sync set,
-    although no leader has seen it and written without the others."""
+    Without a majority, this controller may fail before it has one again. The next one would then commit a smaller
+    in-sync set, although no leader has seen it and written without the others."""
 
     def __init__(self, proposals: Proposals, watch: LeadershipWatch) -> None:
         self._proposals = proposals
@@ -41,14 +41,16 @@ class BrokerChanges:
         return self._proposals.can_commit_without(self._watch.lost)
 
     def propose(self, records: Sequence[MetadataRecord]) -> asyncio.Future[None]:
-        """The returned future is shared: await it through `shared`. Raises KafkaError."""
+        """Propose records, if a majority of the voters is connected.
+
+        The returned future is shared: await it through `shared`. Raises KafkaError."""
         if not self.has_majority:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "a majority of the controllers is not connected")
         self.note_unclean_elections(self.image, records)
         return self._proposals.submit_all(records)
 
     async def commit(self, records: Sequence[MetadataRecord]) -> None:
-        """Returns when the records are applied. Raises KafkaError."""
+        """Propose records, and return when they are applied. Raises KafkaError."""
         await shared(self.propose(records))
 
     def submit(self, records: Sequence[MetadataRecord], failure: str) -> bool:

@@ -40,7 +40,7 @@ PROCESS_ENDED = "its process ended"
 
 
 class BrokerFailures:
-    """Works from `begin` to `end`, while this node is the active controller."""
+    """Finds and fences failed brokers from `begin` to `end`, while this node is the active controller."""
 
     def __init__(
         self,
@@ -75,9 +75,9 @@ class BrokerFailures:
         # Another controller continues with `BrokerRegistration.awaits_leaders`.
         self._restarted: set[int] = set()
         self._first_heartbeats: asyncio.TimerHandle | None = None
-        # Asks the brokers that may take over from those that have failed.
+        # The task that probes the brokers that may take over from failed ones.
         self._asking: asyncio.Task[None] | None = None
-        # Not set while a new controller waits for the first heartbeats.
+        # Set unless a new controller is waiting for the first heartbeats.
         self._knows_brokers = asyncio.Event()
         self._checked_ms = 0
         self._check: asyncio.TimerHandle | None = None
@@ -133,7 +133,7 @@ class BrokerFailures:
             self._sessions.ended(node_id)
 
     async def until_known(self) -> None:
-        """A new controller first waits for the heartbeats of all brokers."""
+        """Wait until a new controller has the first heartbeats of all brokers, or has stopped waiting for them."""
         await self._knows_brokers.wait()
 
     def _to_ask(self, but: int | None = None) -> list[BrokerRegistration]:
@@ -150,7 +150,7 @@ class BrokerFailures:
     # --- signs of life ---------------------------------------------------------------------------------------------
 
     def restarts(self, node_id: int) -> bool:
-        """This broker registers. Returns whether it is unknown if the leaders of its partitions live."""
+        """Record that a broker registers. Returns whether it is unknown if the leaders of its partitions live."""
         awaits_leaders = bool(self._unconfirmed() - {node_id})
         if awaits_leaders:
             self._restarted.add(node_id)
@@ -168,7 +168,7 @@ class BrokerFailures:
             self._failed.pop(node_id, None)
 
     def first_heartbeat_received(self, node_id: int) -> None:
-        """This broker has run since before this node became the controller."""
+        """Handle the first heartbeat of a broker that has run since before this node became the controller."""
         image = self._changes.image
         if self._restarted or not all(broker.is_active for broker in image.brokers.values()):
             records = decide_broker_alive(image, node_id, restarted=self._restarted - {node_id})
@@ -180,7 +180,7 @@ class BrokerFailures:
         self._fence_failed()
 
     def forget(self, node_id: int) -> None:
-        """This broker is not registered any more."""
+        """Forget the session of a broker that is not registered any more."""
         self._sessions.forget(node_id)
 
     def _forget_restarted_if_known(self) -> None:
@@ -292,7 +292,9 @@ class BrokerFailures:
         self._submit_fence(broker, decide_fence(self._changes.image, node_id, silent=self.silent()), reason)
 
     def _submit_fence(self, broker: BrokerRegistration, records: Sequence[MetadataRecord], reason: str) -> bool:
-        """Returns False if the records cannot be proposed. The next check of the sessions then tries again.
+        """Propose the records that fence a broker.
+
+        Returns False if the records cannot be proposed. The next check of the sessions then tries again.
 
         Without a reason, the fence has been logged before."""
         if not records:

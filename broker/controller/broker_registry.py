@@ -68,9 +68,9 @@ class Heartbeat:
     unreachable_leaders: frozenset[int] = frozenset()
     # Replicas that lost records, or whose partition has no leader.
     replica_reports: ReplicaReports = field(default_factory=dict)
-    # There are more of them than fit into this heartbeat.
+    # Whether the broker has more replica reports than fit into this heartbeat.
     has_more_reports: bool = False
-    # Only if the metadata do not have it yet.
+    # The broker's machine. It is only sent if the metadata do not have it yet.
     machine: str | None = None
 
 
@@ -177,7 +177,9 @@ def _require_finalized(image: MetadataImage, supported: Mapping[str, FeatureRang
 def decide_heartbeat(
     image: MetadataImage, heartbeat: Heartbeat, *, may_be_unclean: MayBeUnclean, silent: Collection[int] = ()
 ) -> HeartbeatDecision:
-    """`silent`: other brokers that may have failed, although they are not fenced yet.
+    """Decide on a heartbeat: fence, unfence or shut down its broker, and handle the replicas that it has lost.
+
+    `silent`: other brokers that may have failed, although they are not fenced yet.
 
     Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
     broker = registered(image, heartbeat.node_id, heartbeat.broker_epoch)
@@ -226,7 +228,9 @@ def decide_fence(image: MetadataImage, node_id: int, *, silent: Collection[int] 
 
 
 def decide_unregistration(image: MetadataImage, node_id: int, *, silent: Collection[int] = ()) -> list[MetadataRecord]:
-    """`silent`: other brokers that may have failed, although they are not fenced yet.
+    """Returns the records that unregister a broker and change its partitions.
+
+    `silent`: other brokers that may have failed, although they are not fenced yet.
 
     Raises KafkaError BROKER_ID_NOT_REGISTERED."""
     broker = image.brokers.get(node_id)

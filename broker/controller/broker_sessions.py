@@ -19,7 +19,7 @@ ReplicaKey = tuple[bytes, int]
 
 
 class BrokerSessions:
-    """Times are monotonic milliseconds of this node."""
+    """When the session of each broker was last renewed. Times are monotonic milliseconds of this node."""
 
     def __init__(self) -> None:
         self._renewed_ms: dict[int, int] = {}
@@ -45,7 +45,9 @@ class BrokerSessions:
         self._known_alive.add(node_id)
 
     def ended(self, node_id: int) -> None:
-        """The process of this broker has ended. Its session still expires, if nothing else follows from that."""
+        """Stop counting a broker as alive, because its process has ended.
+
+        Its session still expires, if nothing else follows from that."""
         self._known_alive.discard(node_id)
 
     def forget(self, node_id: int) -> None:

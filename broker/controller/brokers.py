@@ -57,7 +57,9 @@ logger = logging.getLogger(__name__)
 
 
 class BrokerManager:
-    """Its methods raise KafkaError NOT_CONTROLLER if this node is not the active controller."""
+    """Handles the requests of brokers, and those of operators for reassignments and leader elections.
+
+    Its methods raise KafkaError NOT_CONTROLLER if this node is not the active controller."""
 
     def __init__(
         self,
@@ -100,7 +102,7 @@ class BrokerManager:
 
     @property
     def unclean_election_count(self) -> int:
-        """Since this process started."""
+        """The number of unclean elections since this process started."""
         return self._changes.unclean_election_count
 
     def close(self) -> None:
@@ -109,7 +111,7 @@ class BrokerManager:
     # --- requests of brokers ---------------------------------------------------------------------------------------
 
     async def register(self, registration: Registration, *, cluster_id: str) -> int:
-        """Returns the broker epoch.
+        """Register a broker. Returns its broker epoch.
 
         Raises KafkaError NOT_CONTROLLER, INCONSISTENT_CLUSTER_ID, DUPLICATE_BROKER_REGISTRATION."""
         image = self._proposals.image
@@ -145,7 +147,7 @@ class BrokerManager:
         return epoch
 
     async def heartbeat(self, heartbeat: Heartbeat) -> HeartbeatDecision:
-        """Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
+        """Handle a heartbeat. Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
         node_id = heartbeat.node_id
         if heartbeat.wants_shut_down and self._is_active:
             await self._failures.until_known()
@@ -162,7 +164,8 @@ class BrokerManager:
         if decision.records:
             _warn_of_awaited_files(image, node_id, decision.records)
             committed = self._changes.propose(decision.records)
-        # These decide on the image that has the changes above. The heartbeat may report that the broker lost records.
+        # The next steps decide on the image that has the changes above. The heartbeat may report that the broker lost
+        # records.
         if node_id in silent:
             self._failures.first_heartbeat_received(node_id)
         self._report_unreachable(node_id, heartbeat.unreachable_leaders)
@@ -173,7 +176,9 @@ class BrokerManager:
         return decision
 
     async def alter_partition(self, request: AlterPartitionRequest) -> AlterPartitionResponse:
-        """Raises KafkaError STALE_BROKER_EPOCH, BROKER_ID_NOT_REGISTERED."""
+        """Apply the in-sync set changes that a leader proposes.
+
+        Raises KafkaError STALE_BROKER_EPOCH, BROKER_ID_NOT_REGISTERED."""
         image = self._proposals.image
         registered(image, request.broker_id, request.broker_epoch)
         records, response = decide_isr_changes(image, request)
@@ -192,14 +197,14 @@ class BrokerManager:
     async def reassign(
         self, reassignments: Iterable[Reassignment], *, may_change_factor: bool
     ) -> list[KafkaError | None]:
-        """Returns one outcome per reassignment, in order."""
+        """Start or cancel reassignments. Returns one outcome for each, in order."""
         decide = partial(decide_reassignments, may_change_factor=may_change_factor)
         return await self._proposals.commit_each(reassignments, decide)
 
     async def elect_leaders(
         self, partitions: Iterable[TopicPartition] | None, *, unclean: bool
     ) -> list[tuple[TopicPartition, KafkaError | None]]:
-        """Returns one outcome for each distinct partition.
+        """Elect the leaders of these partitions. Returns one outcome for each distinct partition.
 
         If `partitions` is None, elects leaders of all partitions, and leaves out those that needed no election."""
 

@@ -35,7 +35,9 @@ class QuotaChange:
 def decide_quota_changes(
     image: MetadataImage, changes: Sequence[QuotaChange]
 ) -> tuple[list[ClientQuotaRecord], list[KafkaError | None]]:
-    """Each entity gets all changes or none. Returns one error, or None, for each."""
+    """Returns the records for these quota changes.
+
+    Each entity gets all changes or none. Returns one error, or None, for each."""
     records: list[ClientQuotaRecord] = []
     errors: list[KafkaError | None] = []
     for change in changes:
@@ -64,7 +66,7 @@ def _decide(image: MetadataImage, change: QuotaChange) -> list[ClientQuotaRecord
 
 
 def read_entity(parts: Sequence[tuple[str, str | None]]) -> QuotaEntity:
-    """Raises KafkaError INVALID_REQUEST."""
+    """Returns the entity that the (type, name) pairs of a request describe. Raises KafkaError INVALID_REQUEST."""
     if not parts:
         raise _invalid("a quota needs a user, a client id or an IP address")
     names: dict[str, str] = {}
@@ -110,7 +112,9 @@ def _invalid(problem: str) -> KafkaError:
 
 @dataclass(frozen=True, slots=True)
 class QuotaFilter:
-    """Finds entities. `names` has the wanted name for each type of entity; None finds every name of that type.
+    """A filter for quota entities.
+
+    `names` has the wanted name for each type of entity; None finds every name of that type.
 
     If it is `strict`, the entity has no part of another type."""
 

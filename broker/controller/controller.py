@@ -59,7 +59,9 @@ from millstream.protocol.messages.scram import AlterUserScramCredentialsRequest
 
 
 class Controller:
-    """`config` is called for every decision, so dynamic changes of defaults take effect at once."""
+    """Decides on changes of topics, configs, ACLs, credentials, quotas and producer ids, and commits them.
+
+    `config` is called for every decision, so dynamic changes of defaults take effect at once."""
 
     def __init__(
         self,
@@ -105,7 +107,7 @@ class Controller:
         return self.proposals.image
 
     def active_changed(self, is_active: bool) -> None:
-        """This node became the active controller, or ceased to be. A new cluster first gets its id."""
+        """Give a new cluster its id, if this node has become the active controller."""
         if is_active and not self.image.cluster_id and self._cluster_id_if_new is not None:
             self.proposals.submit([ClusterIdRecord(self._cluster_id_if_new()), *self._first_records()])
 
@@ -259,7 +261,7 @@ class Controller:
         future.add_done_callback(forget)
 
     async def delete_topics(self, *, names: Sequence[str] = (), topic_ids: Sequence[bytes] = ()) -> list[TopicResult]:
-        """The caller checks delete.topic.enable."""
+        """Delete topics by name or by id. The caller checks delete.topic.enable."""
         deletions = TopicDeletions(
             names=await self._slices.run(count_items(names)), topic_ids=await self._slices.run(count_items(topic_ids))
         )
@@ -303,7 +305,7 @@ class Controller:
     async def alter_client_quotas(
         self, changes: Sequence[QuotaChange], *, validate_only: bool = False
     ) -> list[KafkaError | None]:
-        """Returns one error, or None, for each change."""
+        """Change client quotas. Returns one error, or None, for each change."""
         return await self.proposals.commit_each(
             changes, decide_quota_changes, size_of=lambda change: len(change.values), validate_only=validate_only
         )
@@ -331,4 +333,4 @@ class Controller:
 
 
 def _ignore(results: Sequence[TopicResult], future: asyncio.Future[None]) -> None:
-    """Callback for requests that only validate topics."""
+    """The `on_submitted` callback of requests that only validate topics. Does nothing."""

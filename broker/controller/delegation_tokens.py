@@ -36,7 +36,9 @@ _RECORD_FORMAT = 5
 
 
 class DelegationTokenManager:
-    """Its methods run on the active controller. They raise KafkaError, also if delegation tokens are disabled."""
+    """Creates, renews and expires delegation tokens.
+
+    Its methods run on the active controller. They raise KafkaError, also if delegation tokens are disabled."""
 
     def __init__(self, *, proposals: Proposals, config: Callable[[], BrokerConfig], clock: Clock) -> None:
         self._proposals = proposals
@@ -45,7 +47,7 @@ class DelegationTokenManager:
 
     @property
     def secret(self) -> str:
-        """Raises KafkaError DELEGATION_TOKEN_AUTH_DISABLED."""
+        """The value of `delegation.token.secret.key`. Raises KafkaError DELEGATION_TOKEN_AUTH_DISABLED."""
         secret = self._config().delegation_token_secret_key
         if not secret:
             raise KafkaError(ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED, "delegation.token.secret.key is not set")
@@ -54,7 +56,9 @@ class DelegationTokenManager:
     async def create(
         self, *, owner: str, requester: str, renewers: Sequence[str], max_lifetime_ms: int
     ) -> DelegationToken:
-        """A `max_lifetime_ms` that is not positive means the configured maximum. Above a limit: POLICY_VIOLATION."""
+        """Create a token. A `max_lifetime_ms` that is not positive means the configured maximum.
+
+        Raises KafkaError POLICY_VIOLATION if the requester has too many tokens, or the renewers' names are too long."""
         config, now_ms = self._config(), self._clock.now_ms()
         assert self.secret, "raises an error if tokens are disabled"
         if len("".join(renewers)) > RENEWERS_LENGTH_MAX:
@@ -78,14 +82,16 @@ class DelegationTokenManager:
         return token
 
     async def renew(self, principal: str, token_password: bytes, period_ms: int) -> int:
-        """Returns the new time of expiry. A negative period means the configured one."""
+        """Renew a token. Returns the new time of expiry. A negative period means the configured one."""
         token, now_ms = self._find(principal, token_password), self._clock.now_ms()
         if period_ms < 0:
             period_ms = self._config().delegation_token_expiry_time_ms
         return await self._extend(token, min(token.max_ms, now_ms + period_ms))
 
     async def expire(self, principal: str, token_password: bytes, period_ms: int) -> int:
-        """Returns the new time of expiry. A negative period removes the token at once, also an expired one."""
+        """Let a token expire after `period_ms`.
+
+        Returns the new time of expiry. A negative period removes the token at once, also an expired one."""
         token, now_ms = self._find(principal, token_password), self._clock.now_ms()
         if period_ms < 0:
             await self._commit([RemoveDelegationTokenRecord(token.token_id)])

@@ -25,7 +25,9 @@ NO_REPORTS: ReportsByNode = MappingProxyType({})
 def decide_elections(
     image: MetadataImage, partitions: Sequence[TopicPartition], *, unclean: bool, reports: ReportsByNode = NO_REPORTS
 ) -> tuple[list[MetadataRecord], list[KafkaError | None]]:
-    """One outcome per partition, in order. None means that a new leader was elected.
+    """Returns the records of these elections, and one outcome per partition, in order.
+
+    None means that a new leader was elected.
 
     `reports` say which replicas have the most records, and which cannot be read. An unclean election needs both."""
     records: list[MetadataRecord] = []

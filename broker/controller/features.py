@@ -40,7 +40,9 @@ _ELIGIBLE_LEADER_REPLICAS = "eligible.leader.replicas.version"
 
 
 def require_level(image: MetadataImage, level: int, what_needs: str) -> None:
-    """Raises KafkaError if a node may run a release that is too old for this, such as "mirrors need"."""
+    """Raises KafkaError if metadata.version is below `level`: some node may then run a release that is too old.
+
+    `what_needs` begins the message, for example "mirrors need"."""
     if finalized(image)[METADATA_VERSION] < level:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
@@ -65,7 +67,9 @@ class FeatureUpdate:
 
 
 class FeatureManager:
-    """Its methods raise KafkaError NOT_CONTROLLER if this node is not the active controller.
+    """Changes the feature levels of the cluster.
+
+    Its methods raise KafkaError NOT_CONTROLLER if this node is not the active controller.
 
     `features_of` returns what another node supports, or None if it is not connected."""
 
@@ -119,7 +123,9 @@ def decide_feature_updates(
     node_id: int,
     others: Mapping[int, Supported | None],
 ) -> list[MetadataRecord]:
-    """Raises KafkaError INVALID_UPDATE_VERSION for an invalid update, with Kafka's message."""
+    """Returns the records for the levels that change.
+
+    Raises KafkaError INVALID_UPDATE_VERSION for an invalid update, with Kafka's message."""
     current = finalized(image)
     records: list[MetadataRecord] = []
     # Unknown features first: the other errors of a release are misleading.

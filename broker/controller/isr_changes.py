@@ -23,7 +23,9 @@ from millstream.protocol.messages.controller import (
 def decide_isr_changes(
     image: MetadataImage, request: AlterPartitionRequest
 ) -> tuple[list[MetadataRecord], AlterPartitionResponse]:
-    """`request` has the fields of v3. The second change of the same partition gets an error."""
+    """Returns the records and the response for an AlterPartition request.
+
+    `request` has the fields of v3. The second change of the same partition gets an error."""
     records: list[MetadataRecord] = []
     response = AlterPartitionResponse()
     changed: set[tuple[bytes, int]] = set()

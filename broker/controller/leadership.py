@@ -84,7 +84,9 @@ def replaces_last_member(partition: PartitionImage, node_id: int) -> bool:
 
 
 def elect_eligible(topic_id: bytes, partition: PartitionImage, active: Collection[int]) -> PartitionChangeRecord | None:
-    """An active eligible replica takes the place of the in-sync set. None if there is none.
+    """Returns the change that makes an active eligible replica the leader and the only in-sync replica.
+
+    None if there is none.
 
     The others stay eligible, because a single replica commits nothing."""
     leader = choose_leader(partition.replicas, [each for each in partition.eligible_replicas if each in active])
@@ -162,7 +164,9 @@ def decide_not_eligible(image: MetadataImage, node_id: int, is_incomplete: IsInc
 def decide_broker_back(
     image: MetadataImage, node_id: int, *, may_be_unclean: MayBeUnclean
 ) -> list[PartitionChangeRecord]:
-    """A broker is unfenced. It leads partitions without a live leader, and those that it led before, in a new epoch.
+    """Returns the changes for a broker that is unfenced.
+
+    It leads partitions without a live leader, and those that it led before, in a new epoch.
 
     Inactive members leave the in-sync set, because the new leader commits records without them. An unclean election is
     only made for partitions without other replicas: for the others, the brokers first report what they have."""
@@ -188,10 +192,11 @@ def decide_broker_back(
 def decide_broker_alive(
     image: MetadataImage, node_id: int, *, restarted: Collection[int]
 ) -> list[PartitionChangeRecord]:
-    """A new controller gets the first heartbeat of a broker that has run since the former one registered it.
+    """Returns the changes for the first heartbeat that a new controller gets from a broker.
 
-    So this broker may have committed records without the members that failed meanwhile. These leave the in-sync set,
-    also those that are back. `restarted`: brokers that registered again before this heartbeat. They may lack records.
+    The broker has run since the former controller registered it. So it may have committed records without the members
+    that failed meanwhile. These leave the in-sync set, also those that are back. `restarted`: brokers that registered
+    again before this heartbeat. They may lack records.
     """
     records: list[PartitionChangeRecord] = []
     if not is_active(image, node_id):
@@ -269,7 +274,7 @@ def partitions_in_sync(image: MetadataImage, node_id: int) -> Iterator[InSyncPar
 
 
 def still_in_sync(image: MetadataImage, node_id: int, partitions: Iterable[InSyncPartition]) -> list[InSyncPartition]:
-    """The same partitions in a later image, without those that were deleted or no longer have the broker in sync."""
+    """Returns `partitions` as a later image has them, if they still exist and have the broker in sync."""
     found = []
     for topic_id, partition, name in partitions:
         topic = image.topics_by_id.get(topic_id)

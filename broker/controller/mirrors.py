@@ -42,12 +42,14 @@ from millstream.broker.metadata import (
 from millstream.broker.patterns import name_matcher
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# KIP-1279: the leader epoch of a copy rises by EPOCH_STEP when that of the source comes within EPOCH_MARGIN.
+# KIP-1279: the leader epoch of a mirrored partition rises by EPOCH_STEP when that of the source comes within
+# EPOCH_MARGIN.
 EPOCH_STEP = 10
 EPOCH_MARGIN = 3
-# Until the retention of the source is known. Otherwise a copy that is promoted could lose its records at once.
+# The retention of a new mirrored topic, until that of the source is known. Otherwise a topic that is promoted could
+# lose its records at once.
 KEPT_FOR_EVER = {"retention.ms": "-1", "retention.bytes": "-1"}
-# Topics that one request may add.
+# How many topics one request may add.
 TOPICS_MAX = 1000
 
 
@@ -76,7 +78,7 @@ class SourceTopic(msgspec.Struct, frozen=True):
 
 
 class CopyTopics(msgspec.Struct, tag="copy", frozen=True):
-    """Create a copy of each topic. `existing`: topics that exist here become copies, too."""
+    """Create a mirrored topic for each source topic. `existing`: topics that exist here become mirrored, too."""
 
     mirror: str
     topics: list[SourceTopic]
@@ -84,7 +86,7 @@ class CopyTopics(msgspec.Struct, tag="copy", frozen=True):
 
 
 class SetTopicState(msgspec.Struct, tag="state", frozen=True):
-    """`state` is MIRRORING, PAUSED, STOPPING, FAILED or LOG_TRUNCATION."""
+    """Change the state of mirrored topics. `state` is MIRRORING, PAUSED, STOPPING, FAILED or LOG_TRUNCATION."""
 
     mirror: str
     topic_ids: list[bytes]
@@ -108,7 +110,7 @@ class PartitionReport(msgspec.Struct, tag="report", frozen=True):
 
 
 class ResumeFailed(msgspec.Struct, tag="resume", frozen=True):
-    """Go on with partitions that have failed: the source has the history of their copies again."""
+    """Resume mirrored partitions that have failed: the source has their history again."""
 
     mirror: str
     topic_id: bytes
@@ -119,7 +121,7 @@ Change = SetMirror | RemoveMirror | CopyTopics | SetTopicState | PartitionReport
 # Topics or partitions that were refused, with the reason.
 Refusals = dict[str, str]
 
-# From which states a user's command or a failure leads to a state.
+# For each state of a topic: the states from which a user's command or a failure leads to it.
 _TOPIC_CHANGES: Mapping[MirrorState, tuple[MirrorState, ...]] = {
     MirrorState.PAUSED: (MirrorState.MIRRORING,),
     MirrorState.MIRRORING: (MirrorState.PAUSED,),
@@ -132,7 +134,8 @@ _TOPIC_CHANGES: Mapping[MirrorState, tuple[MirrorState, ...]] = {
     MirrorState.FAILED: (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION),
     MirrorState.LOG_TRUNCATION: (MirrorState.FAILED,),
 }
-# The same for reports of leaders. A state may always be reported again, with other details.
+# For each state of a partition: the states from which a leader's report leads to it. A state may always be reported
+# again, with other details.
 _PARTITION_CHANGES: Mapping[MirrorState, tuple[MirrorState, ...]] = {
     MirrorState.MIRRORING: (MirrorState.LOG_TRUNCATION,),
     MirrorState.FAILED: (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION),
@@ -148,7 +151,7 @@ _RESUMABLE = (MirrorState.MIRRORING, MirrorState.PAUSED, MirrorState.FAILED)
 async def commit_mirror_change(
     proposals: Proposals, config: BrokerConfig, change: Change, make_uuid: Callable[[], bytes]
 ) -> Refusals:
-    """Returns when the change is applied on this node. Raises KafkaError."""
+    """Decide on a change, commit it, and return the refusals when it is applied on this node. Raises KafkaError."""
     if isinstance(change, SetTopicState):
         return await _commit_in_parts(proposals, config, change, make_uuid)
     records, refusals = decide_mirror_change(proposals.image, config, change, make_uuid)
@@ -159,7 +162,7 @@ async def commit_mirror_change(
 async def _commit_in_parts(
     proposals: Proposals, config: BrokerConfig, change: SetTopicState, make_uuid: Callable[[], bytes]
 ) -> Refusals:
-    """A mirror can have thousands of topics."""
+    """Commit a change of state in several entries, because a mirror can have thousands of topics."""
     topics = proposals.image.topics_by_id
 
     def size_of(topic_id: bytes) -> int:
@@ -176,7 +179,9 @@ async def _commit_in_parts(
 def decide_mirror_change(
     image: MetadataImage, config: BrokerConfig, change: Change, make_uuid: Callable[[], bytes]
 ) -> tuple[list[MetadataRecord], Refusals]:
-    """Raises KafkaError, and then nothing changes."""
+    """Returns the records for a change of a mirror, and what was refused.
+
+    Raises KafkaError, and then nothing changes."""
     require_mirrors_level(image)
     match change:
         case SetMirror():
@@ -273,7 +278,7 @@ def _copy_topics(
 
 
 def _kept_for_ever(mirror: Mirror) -> dict[str, str]:
-    """Settings of new copies. What the mirror does not copy has the defaults of this cluster."""
+    """Settings of new mirrored topics. What the mirror does not copy has the defaults of this cluster."""
     patterns = mirror.settings.get("topic.properties.exclude", "").split(",")
     try:
         excluded = [name_matcher(pattern.strip()) for pattern in patterns]
@@ -320,10 +325,10 @@ def _above_source(record: MetadataRecord, leader_epochs: Sequence[int]) -> Metad
 def _copy_into(
     image: MetadataImage, existing: TopicImage, source: SourceTopic, change: CopyTopics
 ) -> list[MetadataRecord]:
-    """Make an ordinary topic a copy. What it has and the source lacks is cut off.
+    """Make an ordinary topic a mirrored one. What it has and the source lacks is cut off.
 
     Leader epochs show where that begins, but only if both topics have one origin. Otherwise, replicas that were away
-    would keep some of the former records. A copy has the id of its source, also after it was promoted."""
+    would keep some of the former records. A mirrored topic has the id of its source, also after it was promoted."""
     copy = image.mirror_topics.get(existing.topic_id)
     if copy is not None and copy.mirror == change.mirror:
         return []
@@ -347,7 +352,7 @@ def _copy_into(
             f"the topic has {len(existing.partitions)} partitions here, and {len(source.leader_epochs)} at the source",
         )
     state = MirrorTopicRecord(existing.topic_id, change.mirror, source.topic_id, MirrorState.LOG_TRUNCATION)
-    # What is known of its time as a copy of another mirror does not apply any more.
+    # What is known from the time when another mirror filled this topic does not apply any more.
     former = () if copy is None else copy.partitions
     cleared = [MirrorPartitionRecord(existing.topic_id, index, MirrorPartition()) for index in former]
     raised = [
@@ -389,7 +394,9 @@ def _set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[
 
 
 def _with_state(topic: MirrorTopic, state: MirrorState, reason: str) -> list[MetadataRecord]:
-    """All partitions get the state, except for those that are done with it, or that failed."""
+    """Returns records that give a topic and its partitions this state. Stopped partitions keep theirs.
+
+    So do failed partitions, if the state is PAUSED or MIRRORING."""
     records: list[MetadataRecord] = [
         MirrorTopicRecord(topic.topic_id, topic.mirror, topic.source_topic_id, state, reason)
     ]
@@ -404,7 +411,9 @@ def _with_state(topic: MirrorTopic, state: MirrorState, reason: str) -> list[Met
 
 
 def _resume_failed(image: MetadataImage, change: ResumeFailed) -> list[MetadataRecord]:
-    """They are copied again, or paused if their topic is. Nothing is cut off: if the histories differ, they fail."""
+    """Returns records that let failed partitions be mirrored again, or paused if their topic is.
+
+    Nothing is cut off: if the histories differ, the partitions fail."""
     topic = image.mirror_topics.get(change.topic_id)
     if topic is None or topic.mirror != change.mirror or topic.state not in _RESUMABLE:
         return []
@@ -422,7 +431,7 @@ def _resume_failed(image: MetadataImage, change: ResumeFailed) -> list[MetadataR
             if changed != status:
                 records.append(MirrorPartitionRecord(topic.topic_id, index, changed))
         elif topic.state == MirrorState.FAILED and state is not MirrorState.MIRRORING:
-            # The record of the topic has reset it.
+            # The record of the topic has reset this partition's state, so set it again.
             reason = status.reason or (topic.reason if state is MirrorState.FAILED else "")
             changed = msgspec.structs.replace(status, state=state, reason=reason)
             records.append(MirrorPartitionRecord(topic.topic_id, index, changed))
@@ -462,10 +471,12 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
 
 
 def _completed(copy: MirrorTopic, partitions: int, reported: int, state: MirrorState) -> list[MetadataRecord]:
-    """When all partitions have reached the next state, the topic has it, too, and they follow it."""
+    """Returns the record that gives the topic this state, once all its partitions have reached it.
+
+    The partitions then follow the topic's state."""
     if state in (MirrorState(copy.state), MirrorState.FAILED):
         return []
-    # Usually, one of the two neighbours has not reached it.
+    # Check the two neighbours first: usually, one of them has not reached the state.
     others = chain(range(reported)[-1:], range(reported + 1, partitions), range(reported))
     if any(copy.state_of(index) is not state for index in others):
         return []

@@ -34,7 +34,7 @@ class ProducerIdDispenser:
         self._allocating: asyncio.Task[None] | None = None
 
     async def next_producer_id(self) -> int:
-        """Raises KafkaError if a new block was needed and could not be allocated."""
+        """Returns an unused producer id. Raises KafkaError if a new block was needed and could not be allocated."""
         while self._next == self._end:
             if self._allocating is None:
                 self._allocating = asyncio.get_running_loop().create_task(self._refill(), name="producer-ids")

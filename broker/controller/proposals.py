@@ -27,7 +27,7 @@ from millstream.broker.metadata import (
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# An entry of the metadata log must stay small enough to replicate.
+# Limit of the records in one entry of the metadata log, which must stay small enough to replicate.
 RECORDS_PER_ENTRY_MAX = 10_000
 # Requests may name thousands of topics or partitions. One step decides on this many, and writes them into one entry.
 DECISION_SIZE_MAX = 100

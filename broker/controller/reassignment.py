@@ -22,7 +22,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 @dataclass(frozen=True, slots=True)
 class Reassignment:
-    """`replicas` is the target. None cancels the running reassignment."""
+    """The reassignment of one partition. `replicas` is the target. None cancels the running reassignment."""
 
     topic: str
     partition: int
@@ -32,7 +32,7 @@ class Reassignment:
 def decide_reassignments(
     image: MetadataImage, changes: Sequence[Reassignment], *, may_change_factor: bool = True
 ) -> tuple[list[MetadataRecord], list[KafkaError | None]]:
-    """One outcome per reassignment, in order. None means success."""
+    """Returns the records of these reassignments, and one outcome for each, in order. None means success."""
     records: list[MetadataRecord] = []
     outcomes: list[KafkaError | None] = []
     absent = AbsentPartitions(image)
@@ -145,7 +145,7 @@ def _reassigned(
 def _next_leader(
     image: MetadataImage, partition: PartitionImage, replicas: Sequence[int], isr: Sequence[int]
 ) -> int | None:
-    """Returns None if leader and leader epoch stay the same.
+    """Returns the leader to put into the change record, or None if leader and leader epoch stay the same.
 
     Removing a replica raises the leader epoch, as in Kafka. The replica may be added again with an empty log, and what
     its broker fetched before must not count as replicated."""

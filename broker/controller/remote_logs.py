@@ -1,4 +1,4 @@
-"""Rules for the copies of segments in object storage (KIP-405).
+"""Rules for remote segments (KIP-405).
 
 Only the leader of a partition may copy and delete, and each request has its leader epoch. So a former leader that does
 not know its successor changes nothing. It removes an object only after the controller has agreed to the deletion.
@@ -47,7 +47,9 @@ Decision = Callable[[RemoteLog, RemoteLogChange], list[MetadataRecord]]
 
 
 def decide_remote_log(image: MetadataImage, request: RemoteLogChange) -> list[MetadataRecord]:
-    """Raises KafkaError, and then nothing changes. INVALID_REQUEST means that the request can never succeed."""
+    """Returns the records for a request about remote segments.
+
+    Raises KafkaError, and then nothing changes. INVALID_REQUEST means that the request can never succeed."""
     if finalized(image)[METADATA_VERSION] < TIERED_STORAGE_MIN_LEVEL:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION, f"tiered storage needs {METADATA_VERSION} {TIERED_STORAGE_MIN_LEVEL}"
@@ -73,7 +75,7 @@ def _check_leader(image: MetadataImage, request: RemoteLogChange) -> None:
 
 
 def _start_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """A leader copies one segment of a partition at a time."""
+    """Decide on START_COPY. A leader uploads one segment of a partition at a time."""
     segment = request.segment
     assert segment is not None, "the handler checks the fields"
     if log.state_of(segment.segment_id) is not None:
@@ -90,7 +92,7 @@ def _start_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord
 
 
 def _continues(log: RemoteLog, segment: RemoteSegment) -> bool:
-    """Whether the segment follows the copies without a gap. The first one may start anywhere."""
+    """Whether the segment follows the remote segments without a gap. The first one may start anywhere."""
     return segment.end_offset > log.end_offset and (not log.segments or segment.start_offset == log.end_offset)
 
 
@@ -106,12 +108,12 @@ def _finish_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecor
 
 
 def _abandon_copies(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """These copies were interrupted. Their objects must be deleted."""
+    """Decide on ABANDON_COPIES: the uploads were interrupted, so their objects must be deleted."""
     return _delete(request, _chosen(request, log.copying))
 
 
 def _start_deletion(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """Retention deletes the oldest segments. The log then starts after them."""
+    """Decide on START_DELETION: retention deletes the oldest segments. The log then starts after them."""
     expired = _chosen(request, log.segments)
     if not expired:
         return []
@@ -127,7 +129,7 @@ def _finish_deletion(log: RemoteLog, request: RemoteLogChange) -> list[MetadataR
 
 
 def _move_start(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """DeleteRecords: no record below the offset can be read any more."""
+    """Decide on MOVE_START (DeleteRecords): no record below the offset can be read any more."""
     start = request.offset
     if start <= log.log_start_offset:
         return []
@@ -136,7 +138,7 @@ def _move_start(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord
 
 
 def _trim(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """After an unclean election, the leader's log differs from the copies from this offset on."""
+    """Decide on TRIM: after an unclean election, the remote segments differ from the leader's log from an offset on."""
     end = request.offset
     if end >= log.end_offset:
         return []
@@ -164,14 +166,14 @@ def shortened(segment: RemoteSegment, end_offset: int) -> RemoteSegment:
 
 
 def _discard(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """Tiered storage was disabled for the topic. What is left are the local records."""
+    """Decide on DISCARD: tiered storage was disabled for the topic, so only the local records stay."""
     if not (log.segments or log.copying or log.end_offset):
         return []
     return [*_delete(request, [*log.segments, *log.copying]), _offsets(request, log.log_start_offset, 0)]
 
 
 def _forget_topic(image: MetadataImage, topic_id: bytes) -> list[MetadataRecord]:
-    """The objects of a deleted topic were removed."""
+    """Decide on FORGET_TOPIC: the objects of a deleted topic were removed."""
     if topic_id in image.topics_by_id:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "the topic exists")
     records: list[MetadataRecord] = []

@@ -56,7 +56,7 @@ def changes_by_user(request: AlterUserScramCredentialsRequest) -> Steps[Iterable
 def decide_scram_changes(
     image: MetadataImage, changes: Sequence[UserChange]
 ) -> tuple[list[MetadataRecord], list[UserResult]]:
-    """Each user gets all changes or none."""
+    """Returns the records, and one result for each user. Each user gets all changes or none."""
     records: list[MetadataRecord] = []
     results = []
     for change in changes:
@@ -69,7 +69,7 @@ def decide_scram_changes(
 
 
 def _problem(image: MetadataImage, change: UserChange) -> KafkaError | None:
-    """Checks in the same order as Kafka's ScramControlManager."""
+    """Returns why a change is invalid, or None. Checks in the same order as Kafka's ScramControlManager."""
     if allowed_formats(image).record_format < _RECORD_FORMAT:
         return KafkaError(ErrorCode.UNSUPPORTED_VERSION, "raise metadata.version first (kafka-features upgrade)")
     mechanisms = [*change.deletions, *(upsertion.mechanism for upsertion in change.upsertions)]

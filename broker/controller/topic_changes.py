@@ -37,7 +37,9 @@ class NewPartitions:
 def decide_create_partitions(
     image: MetadataImage, topics: Sequence[NewPartitions]
 ) -> tuple[list[MetadataRecord], list[TopicResult]]:
-    """One result per topic, in order. `topics` may be a part of a request, and has each name once."""
+    """Returns the records of the added partitions, and one result per topic, in order.
+
+    `topics` may be a part of a request, and has each name once."""
     records: list[MetadataRecord] = []
     results: list[TopicResult] = []
     for topic in topics:

@@ -55,7 +55,9 @@ def decide_create_topics(
     make_uuid: Callable[[], bytes],
     keys_of_request: dict[str, str],
 ) -> tuple[list[MetadataRecord], list[TopicResult]]:
-    """One result per topic, in order. `topics` may be a part of a request, and has each name once.
+    """Returns the records of the new topics, and one result per topic, in order.
+
+    `topics` may be a part of a request, and has each name once.
 
     `keys_of_request` has the collision keys of the former parts. This function adds those of this part.
     """

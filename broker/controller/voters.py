@@ -27,14 +27,17 @@ logger = logging.getLogger(__name__)
 
 # A learner that lacks at most this many entries has caught up: it receives them before its first vote matters.
 LAG_MAX = 100
-# A second process of a node asks again every few seconds, or more slowly if it cannot connect to some controllers.
+# How long a refused second process of a node is reported. It asks again every few seconds, or more slowly if it cannot
+# connect to some controllers.
 SECOND_PROCESS_S = 30.0
 
 Address = tuple[str, int]
 
 
 class VoterManager:
-    """Its methods raise KafkaError NOT_CONTROLLER if this node is not the active controller."""
+    """Adds and removes the voters and learners of the metadata quorum.
+
+    Its methods raise KafkaError NOT_CONTROLLER if this node is not the active controller."""
 
     def __init__(
         self,
@@ -228,7 +231,9 @@ class VoterManager:
             await self._change(Change(ChangeKind.REMOVE, node_id))
 
     async def _change(self, change: Change) -> None:
-        """One change after the other, because Raft refuses a second one. The nodes of a new cluster join together."""
+        """Commit one change of the members, after all earlier ones: Raft refuses a second pending change.
+
+        The nodes of a new cluster join at the same time."""
         async with self._changing:
             if self._recording is not None:
                 await asyncio.wait([self._recording])
