@@ -22,7 +22,7 @@ M = TypeVar("M", bound=Message)
 # Pause before the next attempt. A new leader may not have finished becoming the controller.
 RETRY_S = 0.01
 FORWARD_VERSION = 0
-# For forwarded requests without a timeout of their own. Shorter than the clients' default of 30 s.
+# The timeout of forwarded requests that have none of their own. Shorter than the clients' default of 30 s.
 TIMEOUT_MS_DEFAULT = 15_000.0
 
 
@@ -114,7 +114,9 @@ class ControllerChannel:
     async def _request(
         self, leader_id: int, request: Request, response_type: type[R], version: int, timeout_ms: float
     ) -> R | None:
-        """Returns None if another node becomes the leader before this one has answered."""
+        """Send a request to the controller on another node.
+
+        Returns None if it is unreachable, or if another node becomes the leader before it has answered."""
         peer = self._connection(leader_id)
         sending = self._loop.create_task(
             peer.send(request, response_type, version=version, timeout_ms=timeout_ms), name="ask-controller"

@@ -24,7 +24,9 @@ logger = logging.getLogger(__name__)
 
 
 class ControllerSenders:
-    """`reached` has the IP address of each host that this node has connected to."""
+    """Recognises the controllers among the senders of Raft messages.
+
+    `reached` has the IP address of each host that this node has connected to."""
 
     def __init__(
         self,
@@ -41,7 +43,7 @@ class ControllerSenders:
         self.refused = ""
 
     def include(self, session: Session) -> bool:
-        """For a sender that lacks the permission CLUSTER_ACTION."""
+        """Whether a sender that lacks the permission CLUSTER_ACTION counts as a controller."""
         hosts = [self._reached[host] for host, _ in self._controllers() if host in self._reached]
         if not any(_is_same_machine(host, session.client_host) for host in hosts):
             return False

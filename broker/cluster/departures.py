@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
 
-# An election takes about 50 ms. A leader that hangs delays answers for this long, counted from the first probe.
+# How long an answer waits for a leader that hangs, counted from the first probe. An election takes about 50 ms.
 CONFIRMATION_S = 0.3
 # Pause after a failed probe. If only the link between two nodes is cut, answers are delayed once per pause.
 NEXT_PROBE_S = 5.0
@@ -92,7 +92,7 @@ class Departures:
         return probe
 
     async def _run_probe(self, node_id: int) -> None:
-        """Ends when the broker has answered. Fencing the broker cancels it."""
+        """Probe one broker. Ends when the broker has answered. Fencing the broker cancels it."""
         try:
             await self._probe(node_id)
         except PeerUnreachable:

@@ -58,13 +58,13 @@ def read_first_users(filesystem: Filesystem, directory: str) -> Sequence[Metadat
 
 
 def write_first_cluster_id(filesystem: Filesystem, directory: str, cluster_id: str) -> None:
-    """Raises StorageError."""
+    """Store the id that the new cluster will get. Raises StorageError."""
     create_private(directory)
     write_atomically(filesystem, f"{directory}/{CLUSTER_ID_FILE}", cluster_id.encode())
 
 
 def read_first_cluster_id(filesystem: Filesystem, directory: str) -> str:
-    """Empty if nobody chose an id. Raises StorageError."""
+    """Returns the id that was chosen for the new cluster, or "" if none was. Raises StorageError."""
     return (read_atomic(filesystem, f"{directory}/{CLUSTER_ID_FILE}") or b"").decode()
 
 

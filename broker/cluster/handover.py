@@ -20,12 +20,14 @@ TIMEOUT_MS = 2_000
 
 
 class Handover:
-    """`connect(node id, client id)` opens a connection to another broker."""
+    """Passes produce requests on to the new leaders during a shutdown.
+
+    `connect(node id, client id)` opens a connection to another broker."""
 
     def __init__(self, connect: Callable[[int, str], PeerConnection]) -> None:
         self._connect = connect
         self._peers: dict[int, PeerConnection] = {}
-        # asyncio keeps only weak references to tasks.
+        # References to the running tasks, because asyncio keeps only weak ones.
         self._tasks: set[asyncio.Task[None]] = set()
         self._moved = asyncio.Event()
         self.is_active = False
@@ -33,7 +35,7 @@ class Handover:
         self.accepted: set[tuple[str | bytes, int]] = set()
 
     def begin(self, successors: Iterable[int]) -> None:
-        """From now on, produce requests wait. Connects to the brokers that may take over."""
+        """Make produce requests wait from now on, and connect to the brokers that may take over."""
         self.is_active = True
         for node_id in successors:
             peer = self._peers[node_id] = self._connect(node_id, "handover")
@@ -45,14 +47,14 @@ class Handover:
         task.add_done_callback(self._tasks.discard)
 
     def leadership_moved(self) -> None:
-        """Other brokers lead the partitions, or the controller did not answer in time."""
+        """Resume the waiting requests: other brokers lead the partitions, or the controller did not answer in time."""
         self._moved.set()
 
     async def wait_until_moved(self) -> None:
         await self._moved.wait()
 
     async def produce(self, leader_id: int, request: ProduceRequest, version: int) -> ProduceResponse:
-        """Raises PeerUnreachable."""
+        """Send a produce request to a new leader. Raises PeerUnreachable."""
         peer = self._peers.get(leader_id)
         if peer is None:
             raise PeerUnreachable(f"broker {leader_id} was not active when the shutdown began")

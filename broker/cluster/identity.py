@@ -17,7 +17,9 @@ logger = logging.getLogger(__name__)
 
 
 class ClusterIdentity:
-    """`cluster_id` is "" until it is known. The constructor raises WrongDirectory and StorageError."""
+    """The cluster id and the directory id of this node.
+
+    `cluster_id` is "" until it is known. The constructor raises WrongDirectory and StorageError."""
 
     def __init__(
         self, filesystem: Filesystem, config: BrokerConfig, *, make_uuid: Callable[[], bytes] = new_uuid

@@ -203,7 +203,9 @@ class QuorumJoiner:
             await self._await_vote()
 
     async def _await_vote(self) -> None:
-        """Wait for PAUSE_S at most. An operator may take the vote again right after the node has got it."""
+        """Wait until the log shows this node's vote, for PAUSE_S at most.
+
+        An operator may take the vote again right after the node has got it."""
         with suppress(TimeoutError):
             async with asyncio.timeout(PAUSE_S):
                 while self._quorum.configuration.voters.get(self._node_id) != self._directory_id:
@@ -222,7 +224,7 @@ class QuorumJoiner:
         return True
 
     async def _request(self, address: Address) -> str:
-        """Returns why the controller did not accept this node, or ""."""
+        """Ask one controller to let this node join. Returns why it did not accept, or ""."""
         host, port = self._own_address()
         request = JoinQuorumRequest(
             cluster_id=self._cluster_id() or None,
@@ -266,7 +268,7 @@ class MissingVote:
                 self._filesystem.open(self._path, create=True).close()
 
     def settle(self) -> None:
-        """The node has its vote, or should not have one."""
+        """Stop asking for a vote: the node has it, or should not have one."""
         if self.is_awaited:
             self.is_awaited = False
             with suppress(OSError):
@@ -276,9 +278,9 @@ class MissingVote:
 async def find_cluster(
     connector: PeerConnector, controllers: Sequence[Address], *, node_id: int, wait_s: float = CLUSTER_WAIT_S
 ) -> str:
-    """For a node that may join a running cluster, but must not help to begin one.
+    """Returns the id of the cluster to which these controllers belong, or "" if none of them knows a leader in time.
 
-    Returns the id of the cluster to which these controllers belong, or "" if none of them knows a leader in time."""
+    Used by a node that may join a running cluster, but must not help to begin one."""
     if not controllers:
         return ""
     asking = [asyncio.ensure_future(_ask_until_led(connector, address, node_id)) for address in controllers]
@@ -290,7 +292,7 @@ async def find_cluster(
 
 async def _ask_until_led(connector: PeerConnector, address: Address, node_id: int) -> str:
     peer = connector.connection(lambda: address, client_id=f"finder-{node_id}")
-    # Without the address of this node: the controllers must not connect to it yet.
+    # The request omits the address of this node: the controllers must not connect to it yet.
     request = RaftMessagesRequest(cluster_id=None, sender_id=node_id, messages=[])
     try:
         while True:

@@ -52,7 +52,7 @@ HEARTBEAT_VERSION = 1
 REGISTRATION_RETRY_S = 0.1
 # The pause doubles after each refusal, up to this limit. The session of the former process must expire first.
 REFUSED_RETRY_MAX_S = 1.0
-# Long enough for the election of a controller.
+# The timeout of a registration is long enough for the election of a controller.
 REGISTRATION_TIMEOUT_MS = 5_000.0
 SHUTDOWN_TIMEOUT_S = 5.0
 # How long to wait until this broker's image shows the new leaders. Without them, producers get an error.
@@ -75,7 +75,9 @@ class ReplicaFiles(Protocol):
 
 
 class BrokerLifecycle:
-    """The steps of `on_joined` run once, while the image is published that shows this incarnation unfenced.
+    """Registers this broker, sends its heartbeats, and requests its controlled shutdown.
+
+    The steps of `on_joined` run once, while the image is published that shows this incarnation unfenced.
 
     `on_isolated(True)` is called when no controller has answered for one session timeout. By then the controller has
     fenced this broker, or it cannot receive anything from it. `on_isolated(False)` is called when a controller answers
@@ -194,12 +196,12 @@ class BrokerLifecycle:
         self._heartbeat_now.set()
 
     def report_unreachable_leaders(self, node_ids: Collection[int]) -> None:
-        """This broker cannot fetch from these leaders. Report it at once, and in every heartbeat."""
+        """Report the leaders that this broker cannot fetch from: at once, and in every heartbeat."""
         self._unreachable_leaders = node_ids
         self._heartbeat_now.set()
 
     def node_lost(self, node_id: int) -> None:
-        """A process has ended that may have been the last broker able to take over leadership."""
+        """Wake a waiting shutdown: the ended node may have been the last broker able to take over leadership."""
         self._shut_down_progress.set()
 
     # --- the metadata image --------------------------------------------------------------------------------------
@@ -235,7 +237,9 @@ class BrokerLifecycle:
 
     @property
     def _has_successors(self) -> bool:
-        """Whether such a broker is still running. If a whole cluster stops, the last brokers have no controller."""
+        """Whether one of `other_active_brokers` is still running.
+
+        If a whole cluster stops, the last brokers have no controller."""
         return not self.other_active_brokers <= set(self._lost())
 
     # --- controller timeout --------------------------------------------------------------------------------------

@@ -46,8 +46,10 @@ _STATES = frozenset(ReplicaState)
 def write_directory_state(
     request: BrokerRegistrationRequest, metadata_offset: int, incomplete_partitions: Collection[tuple[bytes, int]]
 ) -> None:
-    """`incomplete_partitions`: topic id and partition of each. If they are too many to be named, the whole directory
-    counts as an old copy."""
+    """Add the metadata offset and the partitions that lost records to a registration.
+
+    `incomplete_partitions` has the topic id and partition of each. If they are too many to be named, the whole
+    directory counts as an old copy."""
     if len(incomplete_partitions) > PARTITIONS_MAX:
         metadata_offset = 0
     request.unknown_tagged_fields = [(METADATA_OFFSET_TAG, _OFFSET.pack(metadata_offset))]
@@ -85,7 +87,7 @@ def read_unreachable_leaders(request: BrokerHeartbeatRequest) -> frozenset[int]:
 
 def write_replica_reports(request: BrokerHeartbeatRequest, reports: ReplicaReports) -> None:
     if reports:
-        # All brokers report the same partitions first.
+        # Sorted, so that all brokers report the same partitions first.
         named = sorted(reports.items())[:REPLICA_REPORTS_MAX]
         packed = [
             _REPORT.pack(*key, each.state, each.leader_epoch, each.last_epoch, each.end_offset) for key, each in named

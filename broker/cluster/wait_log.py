@@ -20,7 +20,7 @@ class WaitLog:
         self._pause_s = 0.0
 
     def still_waiting(self, now_s: float, why: str) -> None:
-        """An attempt failed. `why` is the reason."""
+        """Log that an attempt has failed because of `why`, unless the last line is too recent."""
         if self._since_s is None:
             self._since_s, self._pause_s = now_s, FIRST_PAUSE_S
             self._logger.info("waiting for %s: %s", self._what, why)
@@ -32,7 +32,7 @@ class WaitLog:
         self._next_line_s = now_s + self._pause_s
 
     def finished(self, now_s: float) -> None:
-        """There is nothing to wait for. Logs a line only after a wait."""
+        """End the wait, and log how long it took. Logs nothing if there was no wait."""
         if self._since_s is not None:
             self._logger.info("%s is available, after %.1f s", self._what, now_s - self._since_s)
             self._since_s = None
