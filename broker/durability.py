@@ -44,7 +44,7 @@ class Durability(Protocol):
 
     @property
     def references(self) -> Committer | None:
-        """For `append_reference`. None if the journal must have all records."""
+        """The committer whose `append_reference` may be used. None if the journal must have all records."""
         ...
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
@@ -103,7 +103,7 @@ class Committer:
         self._new_bytes = 0
         # How often the next commit has been delayed. None if none is waiting.
         self._delays: int | None = None
-        # A simulation has no threads.
+        # None in a simulation, which has no threads.
         self._early_syncs = EarlySyncs() if isinstance(self._worker, WorkerThread) else None
         # Whether the committer's thread is committing, or already has a segment to sync.
         self._is_busy = False
@@ -373,14 +373,14 @@ class PageCache:
 
     def __init__(self, *, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        # Run by the next `wake`, when the segments are written, too.
+        # The callbacks that the next `wake` runs, when the segments are written, too.
         self._acknowledged: list[OnDurable] = []
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
         self._acknowledged.append(on_durable)
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
-        """Without a journal there is nothing to wait for."""
+        """Run `on_durable` soon: without a journal there is nothing to wait for."""
         self._loop.call_soon(on_durable)
 
     def after_all(self, on_durable: OnDurable) -> None:
@@ -436,7 +436,9 @@ def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
 
 
 def _no_wake() -> None:
-    """The journal's thread has ended. Nothing would empty its queue of wakes, which would grow with every request."""
+    """Replaces `_wake_worker` after the journal's thread has ended, and does nothing.
+
+    Nothing would empty that thread's queue of wakes, which would grow with every request."""
 
 
 def _complete(waiting: asyncio.Future[None]) -> None:
