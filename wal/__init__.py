@@ -5,7 +5,7 @@ Public interface:
 - `write_atomically`: replaces a small file as a whole.
 - `Filesystem`: the interface through which both access the disk.
 - `dump`: lists the content of a journal for diagnosis.
-- `read_committed`: reads a journal for a copy while it is written. `committed_kinds` checks it before a start.
+- `read_committed`: reads a journal for a backup while it is written. `committed_kinds` checks it before a start.
 
 This package knows nothing about Kafka. It has no clock, starts no threads and blocks only on disk I/O.
 

@@ -1,4 +1,4 @@
-"""Reads a journal without changing its files: for diagnosis, and for a copy."""
+"""Reads a journal without changing its files: for diagnosis, and for a backup."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def _dump_frames(file: File, path: str, expected: int) -> Generator[DumpedEntry 
 
 
 def read_committed(filesystem: Filesystem, path: str) -> Iterator[tuple[str, Sequence[Buffer]]]:
-    """Read a journal for a copy, also while another process commits to it.
+    """Read a journal for a backup, also while another process commits to it.
 
     Yields the name of each segment with the next parts of its content. Together, they are a journal.
 

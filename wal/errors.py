@@ -39,7 +39,7 @@ _ADVICE = {
 }
 
 
-# The file or directory could not be opened, so no sync was attempted and no data is in doubt.
+# Errors that mean that the file or directory could not be opened. No sync was attempted, and no data is in doubt.
 _NOT_OPENED = frozenset({errno.EMFILE, errno.ENFILE})
 
 

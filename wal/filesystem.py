@@ -40,7 +40,7 @@ _FLAG_UNKNOWN = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 # delete them. None on other systems.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
-# Errors from file systems that do not support it, such as network shares.
+# Errors from file systems that do not support F_FULLFSYNC, such as network shares.
 _FULL_SYNC_UNKNOWN = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.EINVAL, errno.ENOTTY, errno.ENOSYS})
 
 
@@ -61,7 +61,7 @@ def _write_joined(fd: int, buffers: Sequence[Buffer], position: int) -> int:
 # Replacements for system calls that this system or its Python does not have.
 _sync_names: Callable[[int], None] = os.fsync if _FULL_SYNC is None else _sync_fully
 sync_data: Callable[[int], None] = getattr(os, "fdatasync", os.fsync) if _FULL_SYNC is None else _sync_fully
-# Some Pythons for macOS were built for versions without it.
+# Some Pythons for macOS were built for versions without `pwritev`.
 _pwritev: Callable[[int, Sequence[Buffer], int], int] = getattr(os, "pwritev", _write_joined)
 
 

@@ -38,12 +38,13 @@ from millstream.wal.segment_file import (
 Sync = Callable[[], None]
 
 
-# Acknowledged entries that are not written yet, at most.
+# Limit of the entries that are acknowledged, but not written yet.
 _OPTIONAL_ENTRIES_MAX = 32
 
 # Trimmed segments above this many times `segment_bytes` (they hold one huge commit) are deleted, not kept as spares.
 _SPARE_SIZE_FACTOR_MAX = 2
-# So are segments below this fraction of `segment_bytes`. They are small if a prepared spare replaced them early.
+# Trimmed segments below this fraction of `segment_bytes` are deleted, too. They are small if a prepared spare replaced
+# them early.
 _SPARE_SIZE_DIVISOR_MAX = 8
 
 # Prepare a spare only for a journal in use: after its segment has grown by this size, or by this part of a segment.
@@ -166,7 +167,7 @@ class Journal:
         if self._failure is not None:
             raise JournalPoisoned(self._failure)
         sequence = self._next_sequence
-        # Before the entry: a commit that takes the entry must find its sync.
+        # Queue the sync before the entry: a commit that takes the entry must find its sync.
         self._references.append((sequence, sync, referenced_bytes))
         if not is_optional:
             self._required_sequence = sequence

@@ -34,7 +34,8 @@ from millstream.wal.filesystem import File
 
 SEGMENT_MAGIC = b"MSJOURNL"
 FORMAT_VERSION = 1
-# The same layout, but some entries describe data in other files (`Journal.enqueue_reference`).
+# The format version of a segment in which some entries describe data in other files (`Journal.enqueue_reference`). The
+# layout is the same.
 REFERENCES_VERSION = 2
 SEGMENT_HEADER_BYTES = SECTOR_BYTES
 
