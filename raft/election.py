@@ -115,7 +115,7 @@ def start_election(state: RaftState, *, transfer: bool) -> None:
 
 
 def _prepare_election(state: RaftState) -> None:
-    """The candidate has no leader and no votes yet, and its full time to win."""
+    """Clear the leader and the votes, and give the candidate its full time to win."""
     if state.leader != NO_NODE:
         state.leader = NO_NODE
         reads.leader_changed(state)
@@ -133,7 +133,7 @@ def _request_votes(state: RaftState, term: int, *, pre_vote: bool, transfer: boo
 
 
 def own_vote_persisted(state: RaftState) -> None:
-    """This node's term and its vote for itself are durable, so the vote counts now."""
+    """Count this node's vote for itself, once its term and vote are durable."""
     if state.role is Role.CANDIDATE and state.durable_term == state.term and state.id not in state.votes:
         _tally(state, state.id, True)
 
@@ -217,7 +217,7 @@ def become_leader(state: RaftState) -> None:
 
 
 def handle_timeout_now(state: RaftState, message: TimeoutNow) -> None:
-    """The leader transfers leadership to this node. No pre-vote is needed."""
+    """Start an election because the leader transfers leadership to this node. No pre-vote is needed."""
     if state.role is Role.FOLLOWER and is_promotable(state):
         start_election(state, transfer=True)
 

@@ -136,7 +136,8 @@ class RaftLog:
         index, own_term = self.committed, self.term(self.committed) or 0
         term = next((term for first, term in reversed(snapshot.terms) if first <= index), None)
         if term is None:
-            # Not known. Terms never decrease within a log, so a higher one still shows a conflict.
+            # The snapshot does not have the term of that entry. Terms never decrease within a log, so a higher one
+            # still shows a conflict.
             term = min(own_term, snapshot.terms[0][1] if snapshot.terms else snapshot.term)
         if term != own_term:
             raise ConflictingHistory(f"entry {index} of the leader has term {term}, but another one is committed here")
@@ -237,7 +238,7 @@ class RaftLog:
         return entries, snapshot
 
     def persisted(self, snapshot: SnapshotMetadata | None) -> None:
-        """The driver has persisted the oldest pending Ready."""
+        """Mark the entries of the oldest pending Ready as durable, after the driver has persisted it."""
         if snapshot is not None and snapshot is self.pending_snapshot:
             self.pending_snapshot = None
         durable_to = self._pending_writes.popleft()

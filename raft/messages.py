@@ -104,7 +104,9 @@ class VoteRequest:
 
 @dataclass(slots=True)
 class VoteResponse:
-    """A granted pre-vote carries the requested term. Any other response carries the voter's own term.
+    """The response to a VoteRequest.
+
+    A granted pre-vote carries the requested term. Any other response carries the voter's own term.
 
     `must_not_lead`: the candidate lacks entries that the voter knows to be committed. A majority would not vote for it,
     unless most voters run on old copies of their disks. So the candidate gives up, and a complete log can win.
@@ -154,7 +156,9 @@ class AppendResponse:
 
 @dataclass(slots=True)
 class Heartbeat:
-    """`committed` never exceeds the index up to which the leader knows the follower's log to match."""
+    """The leader's periodic message to a member.
+
+    `committed` never exceeds the index up to which the leader knows the follower's log to match."""
 
     term: int
     sender: int
@@ -165,7 +169,9 @@ class Heartbeat:
 
 @dataclass(slots=True)
 class HeartbeatResponse:
-    """Echoes `read_sequence`. If a majority echoes a sequence, the leader was still leader when it sent that round of
+    """The response to a Heartbeat.
+
+    It echoes `read_sequence`. If a majority echoes a sequence, the leader was still leader when it sent that round of
     heartbeats.
     """
 
@@ -219,7 +225,7 @@ class ReadIndexRequest:
 
 @dataclass(slots=True)
 class ReadIndexResponse:
-    """`index` is -1 if the leader could not confirm its leadership."""
+    """The response to a ReadIndexRequest. `index` is -1 if the leader could not confirm its leadership."""
 
     term: int
     sender: int

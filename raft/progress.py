@@ -82,7 +82,7 @@ class Progress:
         self.paused = False
         self.inflights = Inflights(messages_max, bytes_max)
         self.is_recently_active = False
-        # The same for the election timeout before this one.
+        # Whether the member was active during the previous election timeout.
         self.was_active = False
         # The highest commit index sent to this member. A rejected append lowers it.
         self.sent_commit = 0

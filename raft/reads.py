@@ -58,7 +58,7 @@ def handle_response(state: RaftState, message: ReadIndexResponse) -> None:
 
 
 def release_postponed(state: RaftState) -> None:
-    """The leader has committed an entry of its term, so postponed reads can start."""
+    """Start the postponed reads, now that the leader has committed an entry of its term."""
     state.reads_unsent.extend(state.reads_postponed)
     state.reads_postponed.clear()
 

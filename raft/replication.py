@@ -195,9 +195,9 @@ def send_timeout_now_if_caught_up(state: RaftState) -> None:
 
 
 def handle_append_request(state: RaftState, message: AppendRequest) -> None:
-    """Acknowledges only what the message shows to be equal, also below the commit index.
+    """Append the leader's entries, or reject them if the previous entry does not match.
 
-    Raises ConflictingHistory.
+    Acknowledges only what the message shows to be equal, also below the commit index. Raises ConflictingHistory.
     """
     log = state.log
     previous_index, entries = message.previous_index, message.entries

@@ -71,7 +71,7 @@ def handle_heartbeat_response(state: RaftState, node_id: int, progress: Progress
 
 
 def handle_chunk(state: RaftState, message: SnapshotChunk) -> None:
-    """Raises ConflictingHistory."""
+    """Receive one chunk of a snapshot, and install the snapshot after the last one. Raises ConflictingHistory."""
     log, metadata = state.log, message.metadata
     if metadata.index <= log.committed:
         log.check_committed(metadata.index, metadata.term)

@@ -110,7 +110,7 @@ class RaftState:
         self.transfer_target = NO_NODE
         # Leader only: the progress of every member. The leader's own entry counts what is durable on this node.
         self.peers: dict[int, Progress] = {}
-        # Some member lacks entries or the current commit index. The next Ready sends them.
+        # Whether some member lacks entries or the current commit index. The next Ready sends them.
         self.append_due = False
         # Timers, in ticks.
         self.ticks = 0
@@ -247,7 +247,7 @@ class Proposals:
             self._settle_first(Outcome.OK if is_committed else Outcome.NOT_LEADER)
 
     def snapshot_installed(self, index: int) -> None:
-        """A snapshot replaced all entries up to `index`, so it is unknown which of them were committed."""
+        """Settle proposals up to `index` as UNKNOWN: a snapshot replaced their entries, committed or not."""
         while self._pending and self._pending[0].index <= index:
             self._settle_first(Outcome.UNKNOWN)
 
