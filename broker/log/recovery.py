@@ -261,8 +261,8 @@ def _base_offsets(names: list[str]) -> list[int]:
 def _remove_leftovers(disk: Disk, directory: str, names: list[str]) -> None:
     """Remove partly deleted files and indexes without a segment.
 
-    Not before it is known that no synced segment is missing. An operator may put it back, and its transaction index
-    cannot be rebuilt."""
+    Not before it is known that no synced segment is missing. An operator may put it back, and then needs its
+    transaction index."""
     known = set(_base_offsets(names))
     for name in names:
         orphan = name.endswith(SEGMENT_SUFFIXES) and name[:20].isdigit() and int(name[:20]) not in known

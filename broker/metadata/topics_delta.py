@@ -156,7 +156,7 @@ class TopicsDelta:
             self.deleted.append(topic)
         for topic_id, in_progress in self._topics.items():
             topic = in_progress.image()
-            # A mirrored topic can be deleted and created again with the same id.
+            # A mirrored topic has the id of its source. So a deleted id can return, for example with a new mirror.
             previous = None if topic_id in self._removed_ids else base.topics_by_id.get(topic_id)
             by_name[topic.name] = topic
             by_id[topic_id] = topic
