@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 # Limits the work in one event-loop iteration to a few milliseconds.
 GROUPS_AT_ONCE = 200
 
-# The description of a group.
+# The type of a group's description, which depends on the group protocol.
 D = TypeVar("D")
 
 
@@ -50,7 +50,7 @@ class GroupAdministration:
         self._share = share
 
     async def describe_groups(self, group_ids: Sequence[str]) -> list[DescribedGroup]:
-        """Unknown groups have the state Dead and no error."""
+        """Describe classic groups (DescribeGroups). Unknown groups have the state Dead and no error."""
         described: list[DescribedGroup] = []
         async for index, of_partition in self._by_partition(group_ids):
             try:
@@ -60,7 +60,9 @@ class GroupAdministration:
         return described
 
     async def describe_consumer_groups(self, group_ids: Sequence[str]) -> list[ConsumerGroupDescription]:
-        """A group that is unknown, or has another protocol, gets GROUP_ID_NOT_FOUND. An empty id is invalid."""
+        """Describe consumer groups (ConsumerGroupDescribe).
+
+        A group that is unknown, or has another protocol, gets GROUP_ID_NOT_FOUND. An empty id is invalid."""
 
         def describe(group: ConsumerGroup) -> Steps[ConsumerGroupDescription]:
             return describe_consumer_group(group, preferred_assignor(group, self._runtime.broker_config()))
@@ -68,14 +70,14 @@ class GroupAdministration:
         return await self._describe_copies(CONSUMER_PROTOCOL, group_ids, describe, ConsumerGroupDescription)
 
     async def describe_share_groups(self, group_ids: Sequence[str]) -> list[ShareGroupDescription]:
-        """Like `describe_consumer_groups`."""
+        """Describe share groups (ShareGroupDescribe). The errors are those of `describe_consumer_groups`."""
         from millstream.broker.groups.share.group import describe
         from millstream.protocol.messages.share_groups import DescribedGroup
 
         return await self._describe_copies(SHARE_PROTOCOL, group_ids, describe, DescribedGroup)
 
     async def describe_streams_groups(self, group_ids: Sequence[str]) -> list[StreamsGroupDescription]:
-        """Like `describe_consumer_groups`."""
+        """Describe streams groups (StreamsGroupDescribe). The errors are those of `describe_consumer_groups`."""
         from millstream.broker.groups.streams.describe import describe
         from millstream.protocol.messages.streams_groups import DescribedGroup
 
@@ -161,7 +163,7 @@ class GroupAdministration:
 def _describe_each(
     groups: Mapping[str, Any], describe: Callable[[Any], Steps[D]], description: Callable[..., D]
 ) -> Steps[list[D]]:
-    """`groups` has a group or a KafkaError for each group id."""
+    """Describe the groups in steps. `groups` has a group or a KafkaError for each group id."""
     described = []
     for group_id, group in groups.items():
         if isinstance(group, KafkaError):
@@ -184,7 +186,7 @@ def _normalized(filters: Sequence[str]) -> Steps[frozenset[str]]:
 
 
 def _describe(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-    """Groups with another protocol are unknown, as in Kafka."""
+    """Reply with the descriptions of classic groups. Groups with another protocol are unknown, as in Kafka."""
     groups = {group_id: shard.groups.get(group_id) for group_id in group_ids}
     described = [
         describe(group_id, group if isinstance(group, ClassicGroup) else None) for group_id, group in groups.items()
@@ -193,7 +195,7 @@ def _describe(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecisi
 
 
 def _copy(group_type: str, group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-    """Replies with the groups by their ids. Unknown groups, and groups with another protocol, are errors."""
+    """Reply with a copy of each group, by group id. Unknown groups, and groups with another protocol, are errors."""
     found: dict[str, AssignedGroup[Any, Any] | KafkaError] = {}
     for group_id in group_ids:
         group = shard.groups.get(group_id)
@@ -207,7 +209,9 @@ def _copy(group_type: str, group_ids: Sequence[str], shard: GroupShard, decision
 def _list(
     states: frozenset[str], types: frozenset[str], shard: GroupShard, decision: GroupDecision, reply: Reply
 ) -> None:
-    """The filters of ListGroups (KIP-518, KIP-848) are in lower case. An empty filter accepts every group."""
+    """Reply with the groups of the shard that match the filters.
+
+    The filters of ListGroups (KIP-518, KIP-848) are in lower case. An empty filter accepts every group."""
     listed = [
         ListedGroup(
             group_id=group.group_id,
@@ -222,7 +226,10 @@ def _list(
 
 
 def _delete(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-    """Replies with results, and with the share groups that have no members. Their share states must go first."""
+    """Delete groups and their offsets.
+
+    Replies with the results, and with the ids of share groups without members. Those are not deleted yet, because their
+    share states must be deleted first."""
     results = []
     share_groups = []
     for group_id in group_ids:

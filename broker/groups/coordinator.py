@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 
 class GroupCoordinator:
-    """Implements `coordination.Coordinator` for `__consumer_offsets`."""
+    """Coordinates the groups of this node. Implements `coordination.Coordinator` for `__consumer_offsets`."""
 
     topic = CONSUMER_OFFSETS
 
@@ -55,7 +55,7 @@ class GroupCoordinator:
         configs_of: Callable[[str], Mapping[str, str]] = lambda group_id: {},
         fresh_id: Callable[[], str] = lambda: str(uuid.uuid4()),
     ) -> None:
-        """`configs_of` returns the settings that a group has changed."""
+        """Create the coordinator. `configs_of(group id)` returns the settings that were changed for a group."""
         self._share_states = share_states
         self._loop = loop
         self._adding: set[asyncio.Task[None]] = set()
@@ -75,14 +75,14 @@ class GroupCoordinator:
 
     @cached_property
     def share(self) -> ShareGroups:
-        """Its code is loaded at the first use."""
+        """The requests of share groups. Their code is loaded at the first use."""
         from millstream.broker.groups.share.heartbeat import ShareGroups
 
         return ShareGroups(self._runtime, self._share_states())
 
     @cached_property
     def streams(self) -> StreamsGroups:
-        """Its code is loaded at the first use."""
+        """The requests of streams groups. Their code is loaded at the first use."""
         from millstream.broker.groups.streams.heartbeat import StreamsGroups
 
         return StreamsGroups(self._runtime)

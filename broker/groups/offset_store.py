@@ -22,7 +22,9 @@ NO_EXPIRY = -1
 
 @dataclass(frozen=True, slots=True)
 class CommittedOffset:
-    """`expire_timestamp_ms` is NO_EXPIRY and `topic_id` is all zeros if the commit request did not contain them.
+    """The offset that a group has committed for one partition.
+
+    `expire_timestamp_ms` is NO_EXPIRY and `topic_id` is all zeros if the commit request did not contain them.
 
     `record_offset` is the position of the record in `__consumer_offsets`."""
 
@@ -83,7 +85,7 @@ class OffsetStore:
     # --- transactions ----------------------------------------------------------------------------------------------
 
     def replay_pending(self, record: OffsetRecord, record_offset: int, producer_id: int) -> None:
-        """An offset that was committed in the open transaction of a producer."""
+        """Store an offset that a producer committed in its open transaction. It is pending until the marker."""
         assert record.value is not None, "transactions do not delete offsets"
         key = (record.group_id, record.topic, record.partition)
         pending = self._pending.setdefault(producer_id, {})

@@ -48,7 +48,7 @@ class GroupOffsets:
     async def commit(
         self, context: RequestContext, request: OffsetCommitRequest | TxnOffsetCommitRequest
     ) -> Mapping[TopicPartition, ErrorCode]:
-        """Returns an error code for each partition. Raises KafkaError to reject the whole request.
+        """Commit offsets, and return an error code for each partition. Raises KafkaError to reject the whole request.
 
         All partitions exist, and all topics have their name. If a topic also has its id, a later topic of that name
         does not inherit the offsets."""
@@ -68,7 +68,9 @@ class GroupOffsets:
     async def fetch(
         self, request: OffsetFetchRequestGroup, *, require_stable: bool = False
     ) -> OffsetFetchResponseGroup:
-        """`require_stable`: return an error for partitions whose offset is being committed in a transaction."""
+        """Return the committed offsets of one group (OffsetFetch).
+
+        `require_stable`: return an error for partitions whose offset is being committed in a transaction."""
         group_id = request.group_id
         topics = None if request.topics is None else frozenset([topic.name for topic in request.topics])
 
@@ -86,7 +88,7 @@ class GroupOffsets:
         return await self._runtime.slices.run(_fetch(committed, request, unstable))
 
     async def delete(self, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
-        """KIP-496. The topics exist."""
+        """Delete committed offsets of a group (KIP-496). The caller has checked that the topics exist."""
         if not request.group_id:
             return OffsetDeleteResponse(error_code=ErrorCode.INVALID_GROUP_ID)
         try:
@@ -163,13 +165,14 @@ def _commit(
 def _fetch(
     committed: Mapping[str, Partitions], request: OffsetFetchRequestGroup, unstable: Set[TopicPartition]
 ) -> Steps[OffsetFetchResponseGroup]:
-    """Unknown groups, topics and partitions have the offset -1 and no error. `topics=None` means all topics.
+    """Build the OffsetFetch response of one group, in steps.
+
+    Unknown groups, topics and partitions have the offset -1 and no error. `topics=None` means all topics.
 
     Partitions in `unstable` get UNSTABLE_OFFSET_COMMIT, and the client repeats its request (KIP-447).
 
     A partition that is requested several times is returned once. Otherwise a small request could cause a huge response,
-    because the metadata of an offset can be long.
-    """
+    because the metadata of an offset can be long."""
     response = OffsetFetchResponseGroup(group_id=request.group_id)
     topics = request.topics
     if topics is None:
@@ -220,7 +223,9 @@ def _is_of_another_topic(committed: CommittedOffset, topic_id: bytes) -> bool:
 
 
 def _delete(shard: GroupShard, request: OffsetDeleteRequest, decision: GroupDecision, reply: Reply) -> None:
-    """Raises KafkaError to reject the whole request."""
+    """The rule for OffsetDelete: delete offsets, except those of topics that the group subscribes to.
+
+    Raises KafkaError to reject the whole request."""
     group, offsets = shard.groups.get(request.group_id), shard.offsets
     if group is None:
         raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no group {request.group_id!r}")

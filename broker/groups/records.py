@@ -72,7 +72,9 @@ def encode_record(record: GroupLogRecord) -> tuple[bytes, bytes | None]:
 
 
 def decode_record(key: bytes, value: bytes | None) -> GroupLogRecord | None:
-    """Returns None for unknown record types. Raises ProtocolError, also for a version that a newer Kafka wrote."""
+    """Decode a record of `__consumer_offsets`.
+
+    Returns None for unknown record types. Raises ProtocolError, also for a version that a newer Kafka wrote."""
     kind = read_prefix(key)
     if kind in (LEGACY_OFFSET_KEY, OFFSET_KEY):
         offset_key = decode_body(OffsetCommitKey, _KEY_VERSION, key)

@@ -24,7 +24,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 logger = logging.getLogger(__name__)
 
 Rule: TypeAlias = Callable[[GroupShard, GroupDecision, Reply], None]
-# Also gets the assignment of a large group, if it was computed for this request.
+# A rule that also gets the assignment of a large group, if it was computed for this request.
 AssignedRule: TypeAlias = Callable[[TargetAssignment | None, GroupShard, GroupDecision, Reply], None]
 
 
@@ -87,7 +87,9 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         return await self.ask_with(self.partition_of(group_id), None, rule, obtain)
 
     async def compute(self, group_id: str, unassigned: Unassigned) -> TargetAssignment:
-        """If another assignment of the group is being computed, returns that one, which may be older."""
+        """Compute the target assignment of a large group in slices.
+
+        If another assignment of the group is being computed, returns that one, which may be older."""
         running = self._computing.get(group_id)
         if running is None:
             running = self.slices.start(unassigned.steps)

@@ -34,7 +34,9 @@ _MS_PER_MINUTE = 60 * 1000
 
 
 class GroupShard:
-    """Only `replay` and `replay_marker` change replicated state. `coordination/decision.py` says what rules may change.
+    """The groups and committed offsets that one partition of `__consumer_offsets` stores.
+
+    Only `replay` and `replay_marker` change replicated state. `coordination/decision.py` says what rules may change.
 
     The rules for requests are in the packages of the group protocols, and in `offsets` and `administration`."""
 
@@ -46,7 +48,7 @@ class GroupShard:
         expiry_ms: Callable[[], int],
         check_new_group: Callable[[str], None],
     ) -> None:
-        """`expiry_ms` returns the time by which offsets expire, see `ExpiryClock`.
+        """Create an empty shard. `expiry_ms` returns the time by which offsets expire, see `ExpiryClock`.
 
         `check_new_group` raises KafkaError if the node has too many groups."""
         self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}

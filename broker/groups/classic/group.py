@@ -47,7 +47,9 @@ _REPLICATED = frozenset({GroupState.EMPTY, GroupState.STABLE})
 
 
 class ClassicGroup:
-    """Implements `groups.group.Group`."""
+    """A group with the classic protocol: its members, generation and waiting requests.
+
+    Implements `groups.group.Group`."""
 
     group_type = "classic"
 
@@ -182,7 +184,7 @@ class ClassicGroup:
         self.check_generation(generation_id)
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
-        """Anybody may read the offsets of a classic group."""
+        """Does nothing: anybody may read the offsets of a classic group."""
 
     def check_offset_deletion(self) -> None:
         if not self.is_empty and not self.is_consumer_group:
@@ -319,7 +321,8 @@ class ClassicGroup:
             )
             self._insert(member)
         elif (protocol_name, metadata.subscription) not in member.protocols:
-            # Only while the log is loaded. A running group has all protocols of a member, including the chosen one.
+            # This happens only while the log is loaded. A running group has all protocols of a member, including the
+            # chosen one.
             self.update_member(
                 member,
                 [(protocol_name, metadata.subscription)],
@@ -344,7 +347,9 @@ def expect_heartbeat(group: ClassicGroup, member: Member, decision: GroupDecisio
 
 
 def describe(group_id: str, group: ClassicGroup | None) -> DescribedGroup:
-    """An unknown group has the state Dead. In newer versions it is also an error, which the handler adds."""
+    """The description of a classic group, for DescribeGroups.
+
+    An unknown group has the state Dead. In newer versions it is also an error, which the handler adds."""
     if group is None:
         return DescribedGroup(group_id=group_id, group_state=GroupState.DEAD.value)
     # Metadata belongs to a protocol, and only a stable group has one.

@@ -96,7 +96,9 @@ class ClassicGroups:
         return response
 
     async def sync(self, request: SyncGroupRequest) -> SyncGroupResponse:
-        """Followers wait until the leader has sent the assignment. If it does not, they get REBALANCE_IN_PROGRESS."""
+        """SyncGroup: return the assignment of a member.
+
+        Followers wait until the leader has sent the assignment. If it does not, they get REBALANCE_IN_PROGRESS."""
         if not request.group_id:
             return SyncGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
 
@@ -134,7 +136,7 @@ class ClassicGroups:
         return response
 
     async def leave(self, request: LeaveGroupRequest) -> LeaveGroupResponse:
-        """`request.members` contains the leaving members, also for old versions."""
+        """LeaveGroup: remove members. `request.members` contains the leaving members, also for old versions."""
         if not request.group_id:
             return LeaveGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID)
         response = LeaveGroupResponse()
@@ -183,7 +185,9 @@ def _unknown(member_id: str, group_instance_id: str | None) -> MemberResponse:
 
 
 def _join(shard: GroupShard, joiner: Joiner, computed: TargetAssignment | None, decision: GroupDecision) -> None:
-    """`computed` is the assignment of a large consumer group. Replies with the response, or with `Unassigned`."""
+    """The rule for JoinGroup: join a classic or consumer group, or create a classic group.
+
+    `computed` is the assignment of a large consumer group. Replies with the response, or with `Unassigned`."""
     request = joiner.request
     group = shard.groups.get(request.group_id)
     if isinstance(group, ConsumerGroup) and not group.is_empty:
@@ -222,7 +226,9 @@ def _sync(
     reply: Reply,
     decision: GroupDecision,
 ) -> None:
-    """Raises KafkaError if the member is unknown, has another generation or protocol, or must rejoin."""
+    """The rule for SyncGroup: store the leader's assignment, and reply with the member's part once it is known.
+
+    Raises KafkaError if the member is unknown, has another generation or protocol, or must rejoin."""
     if group.state is GroupState.EMPTY:
         raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{group.group_id} has no members")
     group.check_member(request.member_id, request.group_instance_id)
@@ -266,7 +272,9 @@ def _assignment(group: ClassicGroup, member_id: str) -> SyncGroupResponse:
 
 
 def _answer_syncs(group: ClassicGroup, decision: GroupDecision) -> None:
-    """Runs after the replay, which made the group Stable and set the assignment of every member."""
+    """Send each waiting SyncGroup request its assignment.
+
+    Runs after the replay, which made the group Stable and set the assignment of every member."""
     assert group.state is GroupState.STABLE, f"a replayed assignment left the group {group.state}"
     for member_id, reply in group.syncing.items():
         decision.reply(reply, _assignment(group, member_id))
@@ -285,7 +293,9 @@ def _assignment_refused(group: ClassicGroup, decision: GroupDecision, code: Erro
 
 
 def _heartbeat(group: ClassicGroup, request: HeartbeatRequest, reply: Reply, decision: GroupDecision) -> None:
-    """Raises KafkaError if the sender is not a member of the current generation."""
+    """The rule for Heartbeat: extend the member's session, and report whether a rebalance has begun.
+
+    Raises KafkaError if the sender is not a member of the current generation."""
     member = group.check_member(request.member_id, request.group_instance_id)
     group.check_generation(request.generation_id)
     expect_heartbeat(group, member, decision)
@@ -304,7 +314,9 @@ def _leave(
     reply: Reply,
     decision: GroupDecision,
 ) -> None:
-    """`request.members` contains the leaving members. The handler fills it for v0–v2."""
+    """The rule for LeaveGroup: remove members, and rebalance the group.
+
+    `request.members` contains the leaving members. The handler fills it for v0–v2."""
     responses = []
     for identity in request.members:
         code = _leave_one(group, identity, decision)

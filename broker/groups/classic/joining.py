@@ -222,7 +222,7 @@ def _replace_static(group: ClassicGroup, joiner: Joiner, decision: GroupDecision
 
 
 def _fence(group: ClassicGroup, decision: GroupDecision, member_id: str) -> None:
-    """Another process took over the instance id. Waiting requests of the old one get FENCED_INSTANCE_ID."""
+    """Answer the waiting requests of a member with FENCED_INSTANCE_ID: another process took over its instance id."""
     joining = group.joining.pop(member_id, None)
     if joining is not None:
         response = JoinGroupResponse(error_code=ErrorCode.FENCED_INSTANCE_ID, member_id=member_id)
@@ -241,7 +241,9 @@ def _persist_new_member_id(
     old_leader_id: str | None,
     previous: tuple[Protocols, int, int],
 ) -> None:
-    """The assignment is still valid. Write the new member id to the log without a rebalance."""
+    """Write the new member id of a static member to the log.
+
+    The assignment is still valid, so there is no rebalance."""
     state_timestamp_ms = decision.now_ms if group.state_timestamp_ms is None else group.state_timestamp_ms
     assignments = {member_id: other.assignment for member_id, other in group.members.items()}
     decision.records.append(generation(group, assignments, state_timestamp_ms))

@@ -30,7 +30,8 @@ class Member:
     session_timeout_ms: int
     protocols: Protocols
     assignment: bytes = b""
-    # It joined after the last generation began. It does not know its member id yet, so it cannot send heartbeats.
+    # Whether the member joined after the last generation began. Such a member does not know its member id yet, so it
+    # cannot send heartbeats.
     is_new: bool = False
 
     def metadata(self, protocol_name: str) -> bytes:

@@ -82,7 +82,9 @@ def refuse_syncs(group: ClassicGroup, decision: GroupDecision, code: ErrorCode) 
 
 
 def refuse_waiting(group: ClassicGroup, decision: GroupDecision) -> None:
-    """The group has become a consumer group. Its members join again."""
+    """Answer all waiting joins and syncs with REBALANCE_IN_PROGRESS, so that the members join again.
+
+    Called when the group has become a consumer group."""
     for member_id, reply in group.joining.items():
         response = JoinGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member_id)
         decision.reply(reply, response)
@@ -191,7 +193,7 @@ def members_for_leader(group: ClassicGroup) -> list[JoinGroupResponseMember]:
 
 
 def start_timers(group: ClassicGroup, decision: GroupDecision) -> None:
-    """For a group that was loaded, or was a consumer group until now."""
+    """Start the session timers of a group that was just loaded, or converted from a consumer group."""
     for member in group.members.values():
         expect_heartbeat(group, member, decision)
     if group.members and group.leader_id is None:

@@ -30,7 +30,9 @@ class TargetAssignment:
     records: Sequence[PartRecord]
 
     def fits(self, group: AssignedGroup[Any, Any]) -> bool:
-        """Whether the group may use it, although time has passed. Members may have joined, but not left.
+        """Whether this assignment is still valid for the group, which may have changed since it was computed.
+
+        Members may have joined, but not left.
 
         The partitions of a static member that is back under another id would otherwise have two targets."""
         return (
@@ -48,7 +50,7 @@ class Unassigned(DataNeeded):
 
 
 def new_assignment(group: AssignedGroup[Any, A], targets: Mapping[str, Set[A]]) -> Steps[TargetAssignment]:
-    """The `targets` of all members for the newest group epoch."""
+    """Build the target assignment of the newest group epoch from the `targets` of all members."""
     records = []
     for member_id, target in targets.items():
         if target != group.targets.get(member_id):
@@ -73,14 +75,15 @@ def assign_target(
     group = draft.group
     if group.epoch <= group.assignment_epoch:
         return None
-    # The last assignment may be of a coordinator whose clock is ahead.
+    # The difference is negative if a coordinator whose clock is ahead made the last assignment.
     if 0 <= now_ms - group.assigned_ms < interval_ms:
         return None
     if group.size() <= group.size_at_once:
         _write(draft, finish(compute(group)), now_ms)
     elif computed is None or member_id not in computed.member_ids:
         return Unassigned(compute(group.copy()))
-    # Otherwise the group has changed again. The next heartbeat of any member assigns it.
+    # If `computed` includes the member but was not usable, the group has changed again. The next heartbeat of any
+    # member computes a new assignment.
     return None
 
 

@@ -28,12 +28,13 @@ FIRST_EPOCH = 1
 # How soon a decision of a timer is repeated if its records could not be written.
 RETRY_MS = 1_000
 
-# Timers that remove a member, and why. Their keys also have the ids of the group and the member.
+# The kinds of timers that remove a member. `_REASONS` says why. A timer's key also has the ids of the group and the
+# member.
 SESSION, REVOCATION, JOIN_DEADLINE, SYNC_DEADLINE = "session", "revocation", "join deadline", "sync deadline"
 _REASONS = {
     SESSION: "its session expired",
     REVOCATION: "it did not give up what it had to in time",
-    # These are for members of the classic protocol.
+    # The two deadlines apply only to members of the classic protocol.
     JOIN_DEADLINE: "it did not join again in time",
     SYNC_DEADLINE: "it did not ask for its assignment in time",
 }
@@ -44,14 +45,15 @@ A = TypeVar("A", bound=Hashable)
 
 
 class AssignedGroup(ABC, Generic[M, A]):
-    """Implements `groups.group.Group`. Only `replay` changes the replicated state.
+    """Base class of consumer, share and streams groups. Implements `groups.group.Group`.
+
+    Only `replay` changes the replicated state.
 
     Three epochs show how far the group is:
 
         epoch                   counts changes of members, subscriptions and topics
         assignment_epoch        the group epoch for which the target assignment was computed
-        AssignedMember.epoch    the target assignment that the member has reached, or is about to reach
-    """
+        AssignedMember.epoch    the target assignment that the member has reached, or is about to reach"""
 
     group_type: ClassVar[str]
     member_class: type[M]
@@ -65,7 +67,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         self.group_id = group_id
         self.cluster_topics = cluster_topics
         self.epoch = FIRST_EPOCH
-        # Of the subscribed topics and their partition counts. A change means that the assignment is out of date.
+        # A hash of the subscribed topics and their partition counts. A change means that the assignment is out of date.
         self.metadata_hash = 0
         self.assignment_epoch = 0
         self.assigned_ms = 0
@@ -157,17 +159,17 @@ class AssignedGroup(ABC, Generic[M, A]):
 
     @abstractmethod
     def member_record(self, member: M) -> PartRecord:
-        """What the member says about itself."""
+        """The MEMBER record: what the member says about itself."""
 
     @abstractmethod
     def assignment_record(self, member: M) -> PartRecord:
-        """What the member has."""
+        """The ASSIGNMENT record: the partitions or tasks that the member has."""
 
     @abstractmethod
     def target_record(self, member_id: str, target: Iterable[A]) -> PartRecord: ...
 
     def target_epoch_record(self, epoch: int, now_ms: int) -> PartRecord:
-        """Follows the targets of all members."""
+        """The TARGET_EPOCH record. It is written after the TARGET records of all members."""
         _, value = message_classes(self.group_type, Part.TARGET_EPOCH)
         return self.record(Part.TARGET_EPOCH, value(assignment_epoch=epoch, assignment_timestamp=now_ms))
 
@@ -180,7 +182,9 @@ class AssignedGroup(ABC, Generic[M, A]):
         yield self.next_epoch_record(metadata_hash)
 
     def member_tombstones(self, member_id: str) -> list[PartRecord]:
-        """MEMBER goes last, because it is the record that makes somebody a member."""
+        """The records that delete a member.
+
+        MEMBER goes last, because it is the record that makes somebody a member."""
         return [self.record(part, None, member_id) for part in (Part.ASSIGNMENT, Part.TARGET, Part.MEMBER)]
 
     def tombstones(self) -> list[GroupLogRecord]:
@@ -193,7 +197,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         ]
 
     def other_tombstones(self) -> Iterable[PartRecord]:
-        """Of the parts that only groups with this protocol have."""
+        """The records that delete the parts that only groups with this protocol have."""
         return ()
 
     # --- replay ------------------------------------------------------------------------------------------------------
@@ -248,7 +252,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         self._hold(member)
 
     def _hold(self, member: M) -> None:
-        """Note what the member has, or is still giving up."""
+        """Note which partitions or tasks the member has, or is still giving up."""
 
     def _release(self, member: M) -> None:
         """Undo `_hold`."""
@@ -270,29 +274,32 @@ class AssignedGroup(ABC, Generic[M, A]):
     # --- members that leave or do not respond ------------------------------------------------------------------------
 
     def leave(self, member: M, epoch: int, group_config: GroupConfig, decision: GroupDecision) -> None:
-        """The member said with `epoch` that it leaves."""
+        """Remove a member that leaves. With the epoch LEAVE_FOR_NOW_EPOCH, a static member keeps its assignment."""
         if epoch == LEAVE_FOR_NOW_EPOCH:
             decision.records.append(self.assignment_record(member.leaving_for_now()))
         else:
             self.remove([member.member_id], group_config, decision)
 
     def remove(self, member_ids: Collection[str], group_config: GroupConfig, decision: GroupDecision) -> None:
-        """What they have becomes free, and the next heartbeat of another member computes a new assignment."""
+        """Remove members, which frees their partitions or tasks.
+
+        The next heartbeat of another member computes a new assignment."""
         draft = Draft(self, decision)
         for member_id in member_ids:
             draft.write(*self.member_tombstones(member_id))
-            # If the records cannot be written, it is still a member. The session timer keeps running, and removes it.
+            # If the records cannot be written, the member stays in the group. The session timer keeps running, and
+            # removes it.
             decision.cancel((REVOCATION, self.group_id, member_id))
         update_epoch(draft, group_config, is_changed=True)
 
     def start_timers(self, group_config: GroupConfig, decision: GroupDecision) -> None:
-        """After loading, every member has its full time again to find the new coordinator."""
+        """Start the timers of all members. After loading, each has its full time again to find the new coordinator."""
         for member_id, member in self.members.items():
             decision.schedule((SESSION, self.group_id, member_id), self.session_timeout_ms(member, group_config))
             if member.state is MemberState.UNREVOKED:
                 decision.schedule((REVOCATION, self.group_id, member_id), member.rebalance_timeout_ms)
             if member.is_classic:
-                # They may be left from before the group was a classic group.
+                # These timers may be left from before the group was a classic group.
                 decision.cancel((JOIN_DEADLINE, self.group_id, member_id))
                 decision.cancel((SYNC_DEADLINE, self.group_id, member_id))
 
@@ -347,7 +354,9 @@ def existing_topics(names: Iterable[str], topics: Mapping[str, TopicImage]) -> d
 
 
 def _metadata_hash(topics: Mapping[str, TopicImage]) -> int:
-    """Changes when a topic is replaced or gets partitions, so that the group needs a new assignment."""
+    """A hash of the ids and partition counts of the topics.
+
+    It changes when a topic is replaced or gets partitions. The group then needs a new assignment."""
     described = blake2b(digest_size=8)
     for topic in topics.values():
         described.update(topic.topic_id + len(topic.partitions).to_bytes(4, "big"))

@@ -28,7 +28,9 @@ def sender_problem(instance_id: str | None, rack_id: str | None, epoch: int) -> 
 
 
 class MemberState(IntEnum):
-    """See `reconciliation`. The values are those of the records of consumer groups."""
+    """How far a member is on the way to its target assignment, see `reconciliation`.
+
+    The values are those of the records of consumer groups."""
 
     STABLE = 0
     UNREVOKED = 1
@@ -41,7 +43,9 @@ A = TypeVar("A", bound=Hashable)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignedMember(Generic[A]):
-    """`assigned` and `revoking` have the member epoch at which the member got each partition or task."""
+    """Base class of the members of consumer, share and streams groups.
+
+    `assigned` and `revoking` have the member epoch at which the member got each partition or task."""
 
     member_id: str
     epoch: int = JOIN_EPOCH
@@ -52,7 +56,7 @@ class AssignedMember(Generic[A]):
 
     @property
     def instance_id(self) -> str | None:
-        """Of a static member. Share groups have none."""
+        """The instance id of a static member, or None. Share groups have no static members."""
         return None
 
     @property
@@ -74,7 +78,7 @@ class AssignedMember(Generic[A]):
         return self.state is MemberState.STABLE and self.epoch == assignment_epoch
 
     def leaving_for_now(self) -> Self:
-        """The static member has stopped and may return. It does not have to give up anything any more."""
+        """The state of a static member that has stopped and may return. It has nothing left to give up."""
         return replace(self, epoch=LEAVE_FOR_NOW_EPOCH, state=MemberState.STABLE, revoking={})
 
     def without_assignment(self) -> Self:

@@ -108,7 +108,7 @@ class ReconcilingGroup(AssignedGroup[M, A]):
             raise _stale(member)
 
     def check_offset_deletion(self) -> None:
-        """The coordinator knows all subscriptions, so only offsets of subscribed topics are refused."""
+        """Does nothing. The coordinator knows all subscriptions, so only offsets of subscribed topics are refused."""
 
     def may_expire_offsets_of(self, topic: str) -> bool:
         return not self.is_subscribed_to(topic)
@@ -121,7 +121,9 @@ G = TypeVar("G", bound=ReconcilingGroup[Any, Any])
 
 
 def check_heartbeat_epoch(member: AssignedMember[A], epoch: int, owned: Set[A] | None) -> None:
-    """`owned` is what the client says it has, or None. Raises FENCED_MEMBER_EPOCH."""
+    """Check the member epoch of a heartbeat.
+
+    `owned` is what the client says it has, or None. Raises FENCED_MEMBER_EPOCH."""
     if epoch == member.epoch:
         return
     if epoch == member.previous_epoch and owned is not None and owned <= member.assigned.keys():
@@ -133,7 +135,7 @@ def check_heartbeat_epoch(member: AssignedMember[A], epoch: int, owned: Set[A] |
 
 
 def replace_static(draft: Draft[G], former: AssignedMember[A], member: AssignedMember[A]) -> None:
-    """A static member is back under a new member id. It takes over what waited for it."""
+    """Move the assignment of a static member to the new member id under which it has returned."""
     group = draft.group
     draft.write(
         *group.member_tombstones(former.member_id),

@@ -40,7 +40,9 @@ _VALUE_VERSION = 0
 
 
 class Part(StrEnum):
-    """The values are in the names of Kafka's messages: ShareGroupMemberMetadataKey is the key of a MEMBER."""
+    """The part of a group that a record stores.
+
+    The values are in the names of Kafka's messages: ShareGroupMemberMetadataKey is the key of a MEMBER."""
 
     GROUP = "Metadata"
     MEMBER = "MemberMetadata"
@@ -77,7 +79,9 @@ _TYPES = {part: record_type for record_type, part in _PARTS.items()}
 
 @dataclass(frozen=True, slots=True)
 class PartRecord:
-    """`value=None` deletes the part. `name` is the member or the regular expression that it belongs to, if any."""
+    """A record that stores one part of a group.
+
+    `value=None` deletes the part. `name` is the member or the regular expression that it belongs to, if any."""
 
     group_type: str
     group_id: str
@@ -106,7 +110,7 @@ def encode_part(record: PartRecord) -> tuple[bytes, bytes | None]:
 
 
 def decode_part(record_type: int, key: bytes, value: bytes | None) -> PartRecord | None:
-    """Returns None for unknown record types. Raises ProtocolError."""
+    """Decode a record that stores a part of a group. Returns None for unknown record types. Raises ProtocolError."""
     if record_type not in _PARTS:
         return None
     group_type, part = _PARTS[record_type]

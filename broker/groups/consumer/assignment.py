@@ -51,7 +51,7 @@ class Subscriber:
     topics: frozenset[bytes]
 
 
-# Gets the members, the number of partitions of each subscribed topic, and the assignment until now.
+# An assignor gets the members, the number of partitions of each subscribed topic, and the assignment until now.
 Assignor: TypeAlias = Callable[
     [Sequence[Subscriber], Mapping[bytes, int], Mapping[str, Set[Partition]]],
     Steps[Assignment],
@@ -73,7 +73,9 @@ def assign_uniformly(
 def _assign_equal_subscriptions(
     members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[Partition]]
 ) -> Steps[Assignment]:
-    """Each member gets the same number of partitions, or one more. It first keeps what it has."""
+    """The `uniform` assignor for members that all subscribe to the same topics.
+
+    Each member gets the same number of partitions, or one more. It first keeps what it has."""
     everything = [(topic, index) for topic in sorted(partition_counts) for index in range(partition_counts[topic])]
     yield
     existing = set(everything)
@@ -204,7 +206,9 @@ class _Balance:
 def assign_ranges(
     members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[Partition]]
 ) -> Steps[Assignment]:
-    """Static members come first, in the order of their instance ids. So they get the same ranges after a restart."""
+    """The `range` assignor: each member gets a contiguous range of the partitions of each topic.
+
+    Static members come first, in the order of their instance ids. So they get the same ranges after a restart."""
     ordered = sorted(
         members, key=lambda member: (member.instance_id is None, member.instance_id or "", member.member_id)
     )
@@ -240,7 +244,7 @@ def assign(
     group_config: GroupConfig,
     now_ms: int,
 ) -> Unassigned | None:
-    """Like `assign_target`."""
+    """Call `assign_target` with the assignor and the assignment interval of a consumer group."""
     return assign_target(
         draft,
         member_id,

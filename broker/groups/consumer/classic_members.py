@@ -55,7 +55,9 @@ def join(
     group_config: GroupConfig,
     decision: GroupDecision,
 ) -> None:
-    """Replies with the response, or with `Unassigned`. Raises KafkaError. The order of the checks is Kafka's."""
+    """The rule for JoinGroup in a consumer group.
+
+    Replies with the response, or with `Unassigned`. Raises KafkaError. The order of the checks is Kafka's."""
     request = joiner.request
     if broker_config.group_consumer_migration_policy.lower() == "disabled":
         reason = f"{group.group_id} is a consumer group (group.consumer.migration.policy=disabled)"
@@ -87,7 +89,9 @@ def join(
 
 
 def _check_protocols(group: ConsumerGroup, joiner: Joiner) -> None:
-    """The members of the classic protocol need an assignor in common, for the case that only they are left."""
+    """Check that all members of the classic protocol have an assignor in common.
+
+    They need one if only they are left in the group."""
     common = {name for name, _ in joiner.protocols}
     for member in group.members.values():
         classic = member.subscription.classic
@@ -99,7 +103,9 @@ def _check_protocols(group: ConsumerGroup, joiner: Joiner) -> None:
 
 
 def _as_heartbeat(group: ConsumerGroup, joiner: Joiner, member_id: str, computed: TargetAssignment | None) -> Heartbeat:
-    """A JoinGroup request has the contents of a first heartbeat, and also the partitions that the member still has."""
+    """Translate a JoinGroup request into a heartbeat of the consumer protocol.
+
+    A JoinGroup request has the contents of a first heartbeat, and also the partitions that the member still has."""
     request = joiner.request
     try:
         subscription = decode_embedded(ConsumerProtocolSubscription, joiner.protocols[0][1])
@@ -128,7 +134,9 @@ def _as_heartbeat(group: ConsumerGroup, joiner: Joiner, member_id: str, computed
 
 
 def sync(group: ConsumerGroup, request: SyncGroupRequest, decision: GroupDecision, reply: Reply) -> None:
-    """Raises KafkaError if the member is unknown, or has another generation or protocol."""
+    """The rule for SyncGroup in a consumer group: reply with the member's partitions, or ask it to join again.
+
+    Raises KafkaError if the member is unknown, or has another generation or protocol."""
     member, classic = _classic_member(group, request)
     protocol_name, _ = classic.protocols[0]
     if request.protocol_type not in (None, CONSUMER_PROTOCOL_TYPE) or request.protocol_name not in (
@@ -164,8 +172,10 @@ def heartbeat(
     decision: GroupDecision,
     reply: Reply,
 ) -> None:
-    """Replies with the response, or with `Unassigned`. Raises KafkaError if the sender is not a member of the
-    generation."""
+    """The rule for Heartbeat in a consumer group: extend the session, and report whether the member must join again.
+
+    Replies with the response, or with `Unassigned`. Raises KafkaError if the sender is not a member of the generation.
+    """
     member, classic = _classic_member(group, request)
     decision.schedule((SESSION, group.group_id, member.member_id), classic.session_timeout_ms)
     draft = Draft(group, decision)
@@ -214,7 +224,10 @@ def _classic_member(
 def leave(
     group: ConsumerGroup, request: LeaveGroupRequest, group_config: GroupConfig, decision: GroupDecision, reply: Reply
 ) -> None:
-    """Administrators also remove members of the consumer protocol with it. An instance id is enough to name one."""
+    """The rule for LeaveGroup in a consumer group.
+
+    Administrators also use this request to remove members of the consumer protocol. An instance id is enough to name a
+    member."""
     leaving: dict[str, None] = {}
     response = LeaveGroupResponse()
     for each in request.members:

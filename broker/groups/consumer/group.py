@@ -83,12 +83,14 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
         return {topics[name].topic_id: name for name in self.subscribed_topics() if name in topics}
 
     def session_timeout_ms(self, member: Member, group_config: GroupConfig) -> int:
-        """In the classic protocol, the client chooses it."""
+        """The session timeout of a member. In the classic protocol, the client chooses it."""
         classic = member.subscription.classic
         return group_config.consumer_session_timeout_ms if classic is None else classic.session_timeout_ms
 
     def target_of(self, member: Member) -> Set[Partition]:
-        """The target may be older than the subscription."""
+        """The target partitions of a member, without topics that it no longer subscribes to.
+
+        The target assignment may be older than the subscription."""
         topics = self.cluster_topics()
         subscribed = {topics[name].topic_id for name in self.topics_of(member.subscription) if name in topics}
         return {partition for partition in self.targets.get(member.member_id, ()) if partition[0] in subscribed}
@@ -152,7 +154,7 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
         return frozenset((topic.topic_id, index) for topic in value.topic_partitions for index in topic.partitions)
 
     def _replay_other(self, name: str, value: Any) -> None:
-        """The topics that match a regular expression."""
+        """Apply an EXPRESSION record: the topics that match a regular expression."""
         self._subscribed_topics = None
         self.expressions.pop(name, None)
         if value is None:
@@ -174,7 +176,9 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
 
 
 def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGroup]:
-    """A member has its partitions until it has given them up. So a tool can show who holds up a rebalance."""
+    """The description of the group, for ConsumerGroupDescribe.
+
+    A member has its partitions until it has given them up. So a tool can show who holds up a rebalance."""
     names = group.topic_names()
     # A member may still have partitions of topics to which nobody subscribes any more.
     if others := {topic_id for topic_id, _ in group.holders} - names.keys():

@@ -126,9 +126,10 @@ class ConsumerGroups:
         may_describe: Callable[[str], bool],
         acls: object,
     ) -> ConsumerGroupHeartbeatResponse:
-        """`may_describe` says which topics the sender may see. Others do not match its regular expression.
+        """Handle a ConsumerGroupHeartbeat request.
 
-        `acls` are those that it decides with."""
+        `may_describe` says which topics the sender may see. Other topics do not match its regular expression. `acls`
+        are the ACLs on which `may_describe` is based."""
         runtime, session = self._runtime, context.session
 
         async def obtain(heartbeat: Heartbeat, needed: Unresolved | Unassigned) -> Heartbeat:
@@ -154,7 +155,9 @@ class ConsumerGroups:
 
 
 def _check_request(request: ConsumerGroupHeartbeatRequest, *, api_version: int, broker_config: BrokerConfig) -> None:
-    """Raises KafkaError INVALID_REQUEST or UNSUPPORTED_ASSIGNOR. The order of the checks is Kafka's."""
+    """Check the fields of a heartbeat.
+
+    Raises KafkaError INVALID_REQUEST or UNSUPPORTED_ASSIGNOR. The order of the checks is Kafka's."""
     problem = _problem(request, api_version)
     if problem is not None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
@@ -187,7 +190,9 @@ def _problem(request: ConsumerGroupHeartbeatRequest, api_version: int) -> str | 
 
 
 def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-    """Replies with the response, or with `Unresolved` or `Unassigned`. Raises KafkaError."""
+    """The rule for a heartbeat: the member joins, stays or leaves. May create or convert the group.
+
+    Replies with the response, or with `Unresolved` or `Unassigned`. Raises KafkaError."""
     request, group_id = heartbeat.request, heartbeat.request.group_id
     broker_config, group_config = shard.broker_config(), shard.group_config(group_id)
     group = shard.groups.get(group_id)
@@ -221,7 +226,7 @@ def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, re
 def _upgrade(
     group: ClassicGroup, shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, reply: Reply
 ) -> None:
-    """The first member of the consumer protocol joins a classic group. Raises KafkaError."""
+    """Convert a classic group, because the first member of the consumer protocol joins it. Raises KafkaError."""
     broker_config, group_config = shard.broker_config(), shard.group_config(group.group_id)
     upgraded, records = upgrade(group, broker_config, shard.cluster_topics)
     _heartbeat(upgraded, heartbeat, broker_config, group_config, decision, reply)
@@ -244,7 +249,7 @@ def _heartbeat(
     decision: GroupDecision,
     reply: Reply,
 ) -> None:
-    """`group` may be new."""
+    """Update a member that joins or stays, and reply with its epoch and any new assignment. `group` may be new."""
     answer = advance(group, heartbeat, broker_config, group_config, decision)
     if not isinstance(answer, Progress):
         decision.reply(reply, answer)

@@ -133,7 +133,9 @@ def read_assignment(member: Member, value: ConsumerGroupCurrentMemberAssignmentV
 
 
 def _read_epochs(topics: Iterable[TopicPartitions], default_epoch: int) -> Iterator[tuple[Partition, int]]:
-    """Records of Kafka before 4.3 have no epochs."""
+    """Yields each partition of a record with its assignment epoch.
+
+    Records of Kafka before 4.3 have no epochs, so their partitions get `default_epoch`."""
     for topic in topics:
         epochs = topic.assignment_epochs or [default_epoch] * len(topic.partitions)
         for index, epoch in zip(topic.partitions, epochs, strict=True):

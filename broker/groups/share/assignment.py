@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 
 def compute_assignment(group: ShareGroup) -> Steps[TargetAssignment]:
-    """For the newest group epoch. The group must not change before the last step."""
+    """Compute the target assignment of the newest group epoch. The group must not change before the last step."""
     topics = existing_topics(group.subscribed_topics(), group.cluster_topics())
 
     @cache  # most members have the same topics

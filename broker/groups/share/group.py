@@ -55,7 +55,10 @@ class StatePartitions:
     names: Mapping[bytes, str] = field(default_factory=dict)
 
     def begin_initializing(self, partitions: Collection[Partition], names: Mapping[bytes, str]) -> StatePartitions:
-        """States that exist are about to be replaced. If that fails, the old ones are still good."""
+        """A copy in which `partitions` are initializing.
+
+        Partitions that already have a state stay initialized. If replacing their states fails, the old ones are still
+        good."""
         return replace(
             self,
             initializing=self.initializing.union(partitions) - self.initialized,
@@ -64,12 +67,12 @@ class StatePartitions:
         )
 
     def finish_initializing(self, partitions: Collection[Partition]) -> StatePartitions:
-        """Ignores partitions whose topic was deleted in the meantime."""
+        """A copy in which `partitions` are initialized. Ignores those whose topic was deleted in the meantime."""
         done = self.initializing.intersection(partitions)
         return replace(self, initializing=self.initializing - done, initialized=self.initialized | done)
 
     def added_later(self, partitions: Collection[Partition]) -> frozenset[Partition]:
-        """Those that were added to a topic after the group began to read it.
+        """Those of `partitions` that were added to a topic after the group began to read it.
 
         A group may have states for only some partitions, because their offsets were set by hand. It has read none of
         the others, but only a higher partition can be newer."""
@@ -91,7 +94,7 @@ class StatePartitions:
         )
 
     def without_deleted_topics(self, topics: Mapping[str, TopicImage]) -> StatePartitions:
-        """The share coordinator deletes the share states of deleted topics by itself."""
+        """A copy without deleted topics. The share coordinator deletes their share states by itself."""
         deleted = {
             topic_id for topic_id, name in self.names.items() if name not in topics or topics[name].topic_id != topic_id
         }
@@ -104,7 +107,7 @@ class ShareGroupState(StrEnum):
 
 
 class ShareGroup(AssignedGroup[Member, Partition]):
-    """Members get their target assignment at once, so a group has only two states."""
+    """A share group. Members get their target assignment at once, so a group has only two states."""
 
     group_type = SHARE_PROTOCOL
     member_class = Member
@@ -119,7 +122,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
 
     @property
     def is_disposable(self) -> bool:
-        """Its share states must be deleted first."""
+        """Always False: the share states of the group must be deleted first."""
         return False
 
     def subscribed_topics(self) -> Set[str]:
@@ -147,7 +150,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
         raise self._no_offsets()
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
-        """There are no offsets, which is not an error."""
+        """Does nothing. A share group has no committed offsets, but asking for them is not an error."""
 
     def check_offset_deletion(self) -> None:
         raise self._no_offsets()
@@ -183,7 +186,9 @@ class ShareGroup(AssignedGroup[Member, Partition]):
         return self.record(Part.SHARE_STATES, value)
 
     def next_epoch(self, metadata_hash: int, group_config: GroupConfig) -> Iterator[PartRecord]:
-        """New partitions must be initialized before they can be assigned."""
+        """The records that begin the next group epoch, and mark new partitions as initializing.
+
+        New partitions must be initialized before they can be assigned."""
         topics = self.cluster_topics()
         subscribed = existing_topics(self.subscribed_topics(), topics)
         states = self.states.without_deleted_topics(topics)
@@ -213,7 +218,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
         return read_partitions(value.topic_partitions)
 
     def _replay_other(self, name: str, value: Any) -> None:
-        """The partitions that have a share state."""
+        """Apply a SHARE_STATES record: the partitions that have a share state."""
         self.states = StatePartitions() if value is None else _read_states(value)
 
 

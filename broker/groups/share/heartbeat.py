@@ -58,7 +58,9 @@ class _Answer:
 
 
 class ShareGroups:
-    """`states` has the requests of administrators for the progress of groups."""
+    """Handles the heartbeats of share groups.
+
+    `states` has the requests of administrators for the progress of groups."""
 
     def __init__(self, runtime: GroupRuntime, client: ShareStateClient) -> None:
         self._runtime = runtime
@@ -112,7 +114,7 @@ class ShareGroups:
 
 
 def _check_request(request: ShareGroupHeartbeatRequest) -> None:
-    """Raises KafkaError INVALID_REQUEST."""
+    """Check the fields of a heartbeat. Raises KafkaError INVALID_REQUEST."""
     problem = _problem(request)
     if problem is not None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
@@ -140,7 +142,9 @@ def _heartbeat(
     decision: GroupDecision,
     reply: Reply,
 ) -> None:
-    """Replies with `_Answer` or `Unassigned`. Raises KafkaError. `group` may be new."""
+    """Update a member that joins or stays, and give it its partitions.
+
+    Replies with `_Answer` or `Unassigned`. Raises KafkaError. `group` may be new."""
     request, group_id, member_id = heartbeat.request, group.group_id, heartbeat.request.member_id
     former = _find(group, request, size_max)
     known = former or Member(member_id=member_id)

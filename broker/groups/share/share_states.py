@@ -73,10 +73,12 @@ class GroupShareStates:
     # --- creating and replacing ------------------------------------------------------------------------------------
 
     async def create_missing(self, group_id: str) -> None:
-        """The heartbeat that found the partitions has written them down."""
+        """Create the share states of the group's uninitialized partitions.
+
+        The heartbeat that found these partitions has already marked them as initializing."""
         lock = self._lock(group_id)
         if lock.locked():
-            # Usually another member does the same. If not, the next heartbeat creates the states.
+            # Usually the request of another member is creating the states. If not, the next heartbeat creates them.
             async with lock:
                 return
 
@@ -146,13 +148,14 @@ class GroupShareStates:
         return results
 
     async def _finish_initializing(self, group_id: str, initialized: Collection[Partition]) -> None:
-        """The share states exist. The next heartbeat assigns the partitions."""
+        """Record that the share states of these partitions now exist. The next heartbeat assigns the partitions."""
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
             states = group.states.finish_initializing(initialized)
             if states != group.states:
                 decision.records.append(group.states_record(states))
-                # An assignment that is due will include them. That of a large group may have begun without them.
+                # An assignment that is due will include the partitions. In a large group, its computation may have
+                # begun without them.
                 is_due = group.epoch > group.assignment_epoch and group.size() <= group.size_at_once
                 if group.members and not is_due:
                     decision.records.append(group.next_epoch_record(group.metadata_hash))
@@ -170,7 +173,9 @@ class GroupShareStates:
             return await self._delete(group_id, topic_ids)
 
     async def delete_group(self, group_id: str) -> None:
-        """Raises KafkaError if the group has members, is unknown, or if its share states could not be deleted."""
+        """Delete a share group and its share states.
+
+        Raises KafkaError if the group has members, is unknown, or if its share states could not be deleted."""
 
         def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
             decision.records += _find_empty(shard.groups, group_id).tombstones()
@@ -183,7 +188,9 @@ class GroupShareStates:
             await self._runtime.ask_about(group_id, rule)
 
     async def _delete(self, group_id: str, topic_ids: Collection[bytes] | None) -> Mapping[bytes, ErrorCode]:
-        """`topic_ids` are all topics if they are None. Returns a result for each topic that had share states."""
+        """Delete the share states of these topics, or of all if `topic_ids` is None.
+
+        Returns a result for each topic that had share states."""
 
         def begin(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
             group = _find_empty(shard.groups, group_id)
@@ -211,7 +218,7 @@ class GroupShareStates:
 
 
 def find_share_group(groups: Mapping[str, Group], group_id: str) -> ShareGroup:
-    """Raises GROUP_ID_NOT_FOUND."""
+    """The share group with this id. Raises GROUP_ID_NOT_FOUND."""
     group = groups.get(group_id)
     if not isinstance(group, ShareGroup):
         raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no share group {group_id!r}")
@@ -219,7 +226,7 @@ def find_share_group(groups: Mapping[str, Group], group_id: str) -> ShareGroup:
 
 
 def _find_empty(groups: Mapping[str, Group], group_id: str) -> ShareGroup:
-    """Raises GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP."""
+    """The share group with this id, which must have no members. Raises GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP."""
     group = find_share_group(groups, group_id)
     if not group.is_empty:
         raise KafkaError(ErrorCode.NON_EMPTY_GROUP, f"{group_id} has members: stop its consumers first")

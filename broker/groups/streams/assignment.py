@@ -58,7 +58,7 @@ class _Worker:
 
 @dataclass(slots=True)
 class _Process:
-    """The members of a process share its disk. `tasks` are those that any of them gets."""
+    """A process of the application. Its members share a disk. `tasks` are the tasks of all of them."""
 
     place: Place
     workers: list[_Worker] = field(default_factory=list)
@@ -81,7 +81,9 @@ def assign_tasks(
     standby_replicas: int,
     places: Mapping[str, Place] | None = None,
 ) -> Steps[dict[str, frozenset[AssignedTask]]]:
-    """`members` has the process id and the present tasks of each member, `task_counts` the number of tasks of each
+    """Assign active and standby tasks. Returns the tasks of each member.
+
+    `members` has the process id and the present tasks of each member, `task_counts` the number of tasks of each
     subtopology. The subtopologies `stateful` get `standby_replicas` standbys of each task, if there are enough
     processes. `places` says where each process runs."""
     balance = _Balance(members, places or {})
@@ -176,7 +178,9 @@ class _Balance:
             yield
 
     def _add_standby(self, task: Task) -> None:
-        """Does nothing if all processes have the task."""
+        """Give a standby of the task to the process with the lowest `_cost`.
+
+        Does nothing if all processes have the task."""
         found = [self._least_loaded(heap, task) for heap in self._by_place.values()]
         best = min(filter(None, found), key=lambda process: self._cost(process, task), default=None)
         if best is not None:
@@ -201,7 +205,7 @@ class _Balance:
 
 
 class _Quota:
-    """Every member may keep the same number of active tasks, or one more."""
+    """Limits the active tasks of a member: every member may keep the same number, or one more."""
 
     def __init__(self, task_count: int, member_count: int) -> None:
         self._share, self._one_more = divmod(task_count, member_count)

@@ -36,7 +36,9 @@ def describe(group: StreamsGroup, assignor: str) -> Steps[messages.DescribedGrou
 
 
 def _topology(group: StreamsGroup) -> messages.DescribedTopology:
-    """The internal topics have the numbers of partitions that they need, as far as these are known."""
+    """The description of the group's topology.
+
+    The internal topics have the numbers of partitions that they need, as far as these are known."""
     counts = group.layout().partition_counts
 
     def with_counts(topics: Iterable[TopicInfo]) -> list[messages.TopicInfo]:
@@ -123,7 +125,9 @@ def partitions_by_endpoint(group: StreamsGroup) -> list[EndpointToPartitions]:
 def _readable(
     tasks: Iterable[AssignedTask], role: Role, inputs: Mapping[str, Sequence[str]], counts: Mapping[str, int]
 ) -> list[TopicPartition]:
-    """`inputs` has the topics that each subtopology reads, `counts` their numbers of partitions."""
+    """The input partitions of the tasks with this role, by topic.
+
+    `inputs` has the topics that each subtopology reads, `counts` their numbers of partitions."""
     found: dict[str, set[int]] = {}
     for subtopology_id, partitions in by_subtopology(tasks, role).items():
         for name in inputs.get(subtopology_id, ()):

@@ -44,7 +44,7 @@ Place: TypeAlias = tuple[str | None, ...]
 class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
     group_type = STREAMS_PROTOCOL
     member_class = Member
-    # Tasks and members.
+    # The size of a streams group counts its tasks and members.
     size_at_once = 500
 
     def __init__(self, group_id: str, topics: Topics) -> None:
@@ -214,7 +214,7 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
     # --- timers ----------------------------------------------------------------------------------------------------
 
     def wait_for_members(self, group_config: GroupConfig, decision: GroupDecision) -> None:
-        """Before the first assignment, so that members that start together share it."""
+        """Start the delay before the first assignment, so that members that start together share that assignment."""
         decision.schedule(("initial delay", self.group_id), group_config.streams_initial_rebalance_delay_ms)
 
     def start_timers(self, group_config: GroupConfig, decision: GroupDecision) -> None:

@@ -111,7 +111,7 @@ class StreamsGroups:
         self._runtime = runtime
 
     async def heartbeat(self, context: RequestContext, request: StreamsGroupHeartbeatRequest) -> Answer:
-        """The handler creates missing internal topics."""
+        """Handle a StreamsGroupHeartbeat request. The caller creates the missing internal topics."""
         session = context.session
 
         def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
@@ -127,7 +127,7 @@ class StreamsGroups:
 
 
 def _check_request(request: StreamsGroupHeartbeatRequest) -> None:
-    """Raises INVALID_REQUEST."""
+    """Check the fields of a heartbeat. Raises INVALID_REQUEST."""
     problem = _problem(request)
     if problem is not None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
@@ -162,7 +162,9 @@ def _problem(request: StreamsGroupHeartbeatRequest) -> str | None:
 
 
 def _decide(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, reply: Reply) -> None:
-    """Replies with an `Answer`, or with `Unassigned`. Raises KafkaError."""
+    """The rule for a heartbeat: the member joins, stays or leaves.
+
+    Replies with an `Answer`, or with `Unassigned`. Raises KafkaError."""
     request, group_id = heartbeat.request, heartbeat.request.group_id
     group, group_config = shard.groups.get(group_id), shard.group_config(group_id)
     size_max = shard.broker_config().group_streams_max_size
@@ -195,7 +197,7 @@ def _heartbeat(
     decision: GroupDecision,
     reply: Reply,
 ) -> None:
-    """`group` may be new."""
+    """Update a member that joins or stays, and bring it closer to its target tasks. `group` may be new."""
     request, group_id, member_id = heartbeat.request, group.group_id, heartbeat.request.member_id
     topology = _check_topology(group, request)
     owned = heartbeat.owned
@@ -268,13 +270,13 @@ def _check_tasks(owned: frozenset[AssignedTask], task_counts: Mapping[str, int])
 def _assign(
     draft: Draft[StreamsGroup], heartbeat: Heartbeat, group_config: GroupConfig, now_ms: int
 ) -> Problem | Unassigned | None:
-    """Like `assign_target`. Also returns why tasks are assigned later, if they are."""
+    """Call `assign_target`, unless the assignment must be delayed. Then return the reason for the delay."""
     use_computed(draft, heartbeat.computed, now_ms)
     group = draft.group
     if group.epoch > group.assignment_epoch:
         if group.assigned_ms == 0 and not group.has_waited and group_config.streams_initial_rebalance_delay_ms > 0:
             return _delay("more members may join (streams.initial.rebalance.delay.ms)")
-        # The last assignment may be of a coordinator whose clock is ahead.
+        # The difference is negative if a coordinator whose clock is ahead made the last assignment.
         if 0 <= now_ms - group.assigned_ms < group_config.streams_assignment_interval_ms:
             return _delay("the last assignment is too new (streams.assignment.interval.ms)")
     return assign_target(

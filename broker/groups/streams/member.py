@@ -31,7 +31,7 @@ STANDBY: Role = "standby"
 WARMUP: Role = "warmup"
 ROLES = (ACTIVE, STANDBY, WARMUP)
 
-# What a member gets.
+# A task as it is assigned to a member: with its role.
 AssignedTask: TypeAlias = tuple[Role, Task]
 
 
@@ -45,7 +45,9 @@ def by_subtopology(tasks: Iterable[AssignedTask], role: Role) -> Mapping[str, li
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Member(AssignedMember[AssignedTask]):
-    """`metadata` is what the member says about itself. It is never changed, only replaced."""
+    """A member of a streams group.
+
+    `metadata` is what the member says about itself. It is never changed, only replaced."""
 
     metadata: StreamsGroupMemberMetadataValue = field(default_factory=StreamsGroupMemberMetadataValue)
 

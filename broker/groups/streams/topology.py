@@ -82,7 +82,7 @@ def topic_names(topology: StreamsGroupTopologyValue) -> frozenset[str]:
 
 
 def check_topology(topology: StreamsGroupTopologyValue) -> None:
-    """Raises INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY."""
+    """Check the size and the structure of a topology. Raises INVALID_REQUEST or STREAMS_INVALID_TOPOLOGY."""
     if len(topology.subtopologies) > SIZE_MAX or sum(map(_size, topology.subtopologies)) > SIZE_MAX:
         raise KafkaError(ErrorCode.STREAMS_INVALID_TOPOLOGY, f"a topology can name at most {SIZE_MAX} topics")
     if any(subtopology.source_topic_regex for subtopology in topology.subtopologies):
@@ -155,7 +155,9 @@ def _unresolved(topology: StreamsGroupTopologyValue) -> Iterator[str]:
 
 
 def lay_out(topology: StreamsGroupTopologyValue, existing: Mapping[str, int]) -> Layout:
-    """`existing` has the number of partitions of each existing topic. The topology has passed `check_topology`."""
+    """Work out the partition counts of internal topics, and the number of tasks of each subtopology.
+
+    `existing` has the number of partitions of each existing topic. The topology has passed `check_topology`."""
     sources = {name for subtopology in topology.subtopologies for name in subtopology.source_topics}
     absent = sorted(sources - existing.keys())
     if absent:
