@@ -160,13 +160,13 @@ DESCRIBED_BY_CONTROLLERS = (
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS,
 )
 
-# They change delegation tokens, which not every client may do.
+# Requests that change delegation tokens, which not every client may do.
 TOKENS = (ApiKey.CREATE_DELEGATION_TOKEN, ApiKey.RENEW_DELEGATION_TOKEN, ApiKey.EXPIRE_DELEGATION_TOKEN)
 
 # Requests that a controller gets only if the cluster has mirrors.
 RARE = (PrivateApiKey.MIRROR_CHANGE,)
 
-# Used by nearly every program.
+# The APIs that nearly every client uses. Their handlers are loaded with the node.
 USUAL = (
     ApiKey.PRODUCE,
     ApiKey.FETCH,
@@ -224,7 +224,7 @@ def module_of(key: ApiKey | PrivateApiKey) -> ModuleType:
 
 
 def docstring_of(key: ApiKey | PrivateApiKey) -> str:
-    """It describes the API."""
+    """The docstring that describes an API: that of its module, or of its function in a shared module."""
     return getdoc(_handler_of(key) if _shared_module_of(key) else module_of(key)) or ""
 
 
@@ -248,7 +248,7 @@ def _api(key: ApiKey, import_handler: Callable[[ApiKey], Handle]) -> Api:
     return Api(key, *VERSIONS[key], load() if key in USUAL else LazyHandler(load), begin_fast)
 
 
-# For clients.
+# The APIs that are served to clients.
 APIS = api_versions.with_apis(
     {key: _api(key, _handler_for_clients) for key in VERSIONS},
     *[Api(key, *versions, LazyHandler(partial(_handler_of, key))) for key, versions in PRIVATE_VERSIONS.items()],
@@ -257,7 +257,8 @@ APIS = api_versions.with_apis(
 # The admin requests that brokers forward to the controller.
 FORWARDABLE: dict[int, Api] = {key: _api(key, _handler_of) for key in ADMIN}
 
-# For other nodes. A broker without the controller role serves only these on its port for the metadata log.
+# The APIs that are served to other nodes. A broker without the controller role serves only these on its port for the
+# metadata log.
 NODE_APIS = api_versions.with_apis(
     {
         key: Api(key, *versions, LazyHandler(partial(_handler_of, key)) if key in RARE else _handler_of(key))
@@ -266,7 +267,7 @@ NODE_APIS = api_versions.with_apis(
     Api(PrivateApiKey.FORWARD, *CONTROLLER_VERSIONS[PrivateApiKey.FORWARD], partial(forward.handle, apis=FORWARDABLE)),
 )
 
-# For other nodes, and for admin clients with `bootstrap.controllers`.
+# The APIs of a controller's listener: for other nodes, and for admin clients with `bootstrap.controllers`.
 CONTROLLER_APIS = api_versions.with_apis(
     NODE_APIS,
     *[APIS[key] for key in (*ADMIN, *DESCRIBED_BY_CONTROLLERS)],

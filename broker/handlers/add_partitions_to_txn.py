@@ -59,7 +59,9 @@ async def handle(
 async def _handle_transaction(
     services: Services, context: RequestContext, transaction: AddPartitionsToTxnTransaction
 ) -> list[AddPartitionsToTxnTopicResult]:
-    """If one partition does not exist, none is added, and the others get OPERATION_NOT_ATTEMPTED."""
+    """Add or verify the partitions of one transaction.
+
+    If one partition does not exist, none is added, and the others get OPERATION_NOT_ATTEMPTED."""
     producer = TransactionalProducer(transaction.producer_id, transaction.producer_epoch)
     codes, is_complete = await services.slices.run(_check(services, context, transaction))
     if not is_complete and not transaction.verify_only:
@@ -75,7 +77,7 @@ async def _handle_transaction(
                 producer,
                 codes.keys(),
                 client_version=V1 if is_from_client else V2,
-                # On a broker's connection, it would delay the requests for other transactions.
+                # On a broker's connection, waiting would delay the requests for other transactions.
                 may_wait=is_from_client,
             )
             codes = dict.fromkeys(codes, ErrorCode.NONE)
@@ -87,7 +89,9 @@ async def _handle_transaction(
 def _check(
     services: Services, context: RequestContext, transaction: AddPartitionsToTxnTransaction
 ) -> Steps[tuple[Mapping[Partition, ErrorCode], bool]]:
-    """Returns the error of each partition if any cannot be added, and whether all can."""
+    """Check the permissions for the partitions, and that they exist.
+
+    Returns the error that each partition gets if any cannot be added, and whether all can be added."""
     image = services.metadata.image
     codes: dict[Partition, ErrorCode] = {}
     is_complete = True

@@ -42,7 +42,10 @@ async def handle(
 
 
 async def _alter(services: Services, request: AlterClientQuotasRequest) -> list[KafkaError | None]:
-    """A separate function, so that `changes` is freed before the request. Freeing both blocks the loop too long."""
+    """Pass the changes to the controller, and return the result of each.
+
+    This is a separate function so that `changes` is freed before the request. Freeing both together blocks the event
+    loop too long."""
     changes = await services.slices.run(collect(map(_read, request.entries)))
     return await services.controller.alter_client_quotas(changes, validate_only=request.validate_only)
 

@@ -49,7 +49,7 @@ def _answer(
     request: AlterPartitionReassignmentsRequest,
     outcomes: Iterable[KafkaError | None],
 ) -> Steps[None]:
-    """`outcomes` are in the order of the request."""
+    """Add the result of each partition to `response`. `outcomes` are in the order of the request."""
     outcomes = iter(outcomes)
     for topic in request.topics:
         answer = ReassignableTopicResponse(name=topic.name)

@@ -29,7 +29,9 @@ from millstream.protocol.messages.replicas import (
 def handle(
     services: Services, context: RequestContext, request: AlterReplicaLogDirsRequest
 ) -> Steps[AlterReplicaLogDirsResponse]:
-    """A partition that is named several times is answered once, for the last directory."""
+    """Check for each replica that it already is in the requested directory.
+
+    A partition that is named several times is answered once, for the last directory."""
     denied = check(services, context, ALTER_CLUSTER)
     errors: dict[str, dict[int, ErrorCode]] = {}
     for directory in request.dirs:
@@ -50,7 +52,7 @@ def handle(
 
 
 def _place(services: Services, directory: str, topic: str, index: int) -> ErrorCode:
-    """Whether the replica is in this directory."""
+    """NONE if the replica is in this directory, otherwise the error for the response."""
     if directory != services.logs.data_directory:
         return ErrorCode.LOG_DIR_NOT_FOUND
     if services.partitions.find(topic, index) is not None:

@@ -42,7 +42,9 @@ EXPECTED_NODE_MIN_VERSION = 5
 def handle(
     services: Services, context: RequestContext, request: ApiVersionsRequest, *, apis: Mapping[int, Api]
 ) -> ApiVersionsResponse:
-    """`apis` are those of the listener: a listener for clients and one for controllers serve different ones."""
+    """List the versions of `apis`, and the features of the cluster.
+
+    `apis` are those of the listener: a listener for clients and one for controllers serve different ones."""
     if context.api_version >= SOFTWARE_NAME_MIN_VERSION and not (
         SOFTWARE_NAME.fullmatch(request.client_software_name)
         and SOFTWARE_NAME.fullmatch(request.client_software_version)

@@ -47,7 +47,7 @@ async def handle(
 
 
 def check_enabled(services: Services) -> None:
-    """Raises UNSUPPORTED_VERSION."""
+    """Raises UNSUPPORTED_VERSION if a setting or the feature group.version switches the consumer protocol off."""
     if CONSUMER_PROTOCOL not in services.config.group_coordinator_rebalance_protocols:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,

@@ -27,7 +27,7 @@ from millstream.protocol.messages.acls import AclCreation, AclCreationResult, Cr
 
 
 async def handle(services: Services, context: RequestContext, request: CreateAclsRequest) -> CreateAclsResponse:
-    """Invalid entries get an error each. All others are created together."""
+    """Create all valid entries together. Invalid entries get an error each."""
     try:
         require(services, context, ALTER_CLUSTER)
         if services.authorizer is None:
@@ -55,7 +55,7 @@ def _read_all(request: CreateAclsRequest) -> Steps[tuple[list[Acl], list[AclCrea
 
 
 def _read(creation: AclCreation) -> Acl:
-    """Raises KafkaError INVALID_REQUEST."""
+    """Validate an entry of the request, and return it as an `Acl`. Raises KafkaError INVALID_REQUEST."""
     try:
         acl = Acl(
             resource=Resource(creation.resource_type),

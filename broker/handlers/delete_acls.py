@@ -23,7 +23,7 @@ from millstream.protocol.messages.acls import (
 
 
 async def handle(services: Services, context: RequestContext, request: DeleteAclsRequest) -> DeleteAclsResponse:
-    """Invalid filters get an error each. The others are applied."""
+    """Delete the entries that match any valid filter. Invalid filters get an error each."""
     try:
         require(services, context, ALTER_CLUSTER)
         if services.authorizer is None:

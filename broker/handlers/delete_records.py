@@ -33,7 +33,9 @@ PARTITIONS_AT_ONCE = 100
 
 
 async def handle(services: Services, context: RequestContext, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
-    """If a partition is named several times, only its last offset counts, as in Kafka."""
+    """Delete records in each requested partition.
+
+    If a partition is named several times, only its last offset counts, as in Kafka."""
     response, requested = await services.slices.run(_merge(request.topics))
     deadline_ms = services.clock.monotonic_ms() + request.timeout_ms
     for start in range(0, len(requested), PARTITIONS_AT_ONCE):

@@ -94,9 +94,10 @@ def _refuse(state: DeleteTopicState) -> TopicResult | None:
 
 
 def _deny(services: Services, context: RequestContext, state: DeleteTopicState) -> TopicResult | None:
-    """A topic that is given by id has no name in the response if the sender may not describe it.
+    """The error result if the sender may not delete the topic, otherwise None.
 
-    A sender that may describe a topic learns that it is missing, also without the permission to delete it."""
+    A topic that is given by id has no name in the response if the sender may not describe it. A sender that may
+    describe a topic learns that it is missing, also without the permission to delete it."""
     name = state.name
     if name is None:
         topic = services.metadata.image.topics_by_id.get(state.topic_id)

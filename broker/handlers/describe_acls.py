@@ -51,7 +51,7 @@ def handle(services: Services, context: RequestContext, request: DescribeAclsReq
 
 
 def read_filter(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    """Raises KafkaError INVALID_REQUEST for numbers that Kafka does not know."""
+    """The filter of a request. Raises KafkaError INVALID_REQUEST for numbers that Kafka does not know."""
     acl_filter = AclFilter(
         resource=requested.resource_type_filter,
         pattern=requested.pattern_type_filter,

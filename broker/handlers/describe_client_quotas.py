@@ -62,7 +62,7 @@ def in_kafkas_order(parts: Iterable[EntityData]) -> list[EntityData]:
 
 
 def _read_filter(request: DescribeClientQuotasRequest) -> QuotaFilter:
-    """Raises KafkaError INVALID_REQUEST or UNSUPPORTED_VERSION."""
+    """The filter of a request. Raises KafkaError INVALID_REQUEST or UNSUPPORTED_VERSION."""
     names: dict[str, str | None] = {}
     for component in request.components:
         entity_type = component.entity_type
@@ -80,7 +80,7 @@ def _read_filter(request: DescribeClientQuotasRequest) -> QuotaFilter:
 
 
 def _wanted_name(component: ComponentData) -> str | None:
-    """None if every name is wanted."""
+    """The entity name that a component of a filter matches. None if it matches every name."""
     if component.match_type not in (MATCH_EXACT, MATCH_DEFAULT, MATCH_SPECIFIED):
         raise _invalid(f"{component.match_type} is not a way to match an entity")
     if (component.match_type == MATCH_EXACT) != (component.match is not None):

@@ -43,7 +43,10 @@ async def handle(
 def handle_at_controller(
     services: Services, context: RequestContext, request: DescribeClusterRequest
 ) -> DescribeClusterResponse:
-    """The first request of an admin client with `bootstrap.controllers`. As in Kafka, it needs ALTER on the cluster."""
+    """Describe the controllers, on a controller's listener.
+
+    This is the first request of an admin client with `bootstrap.controllers`. As in Kafka, it needs ALTER on the
+    cluster."""
     require(services, context, ALTER_CLUSTER)
     if request.endpoint_type != ENDPOINT_CONTROLLER:
         return _wrong_endpoint_type(request, "this is a controller's listener: use --bootstrap-controller")

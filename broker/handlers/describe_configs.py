@@ -26,7 +26,7 @@ from millstream.protocol.messages.configs import (
     DescribeConfigsSynonym,
 )
 
-# If not set, they depend on the number of brokers.
+# Settings whose default depends on the number of brokers.
 REPLICATION_FACTORS = (
     "default.replication.factor",
     "offsets.topic.replication.factor",
@@ -37,7 +37,7 @@ REPLICATION_FACTORS = (
 def handle(
     services: Services, context: RequestContext, request: DescribeConfigsRequest
 ) -> Steps[DescribeConfigsResponse]:
-    """If a resource is named several times with the same settings, it is described once."""
+    """Describe each resource. If a resource is named several times with the same settings, it is described once."""
     response = DescribeConfigsResponse()
     descriptions = _Descriptions(services, request)
     answered: set[tuple[int, str, frozenset[str]]] = set()

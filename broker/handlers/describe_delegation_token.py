@@ -26,7 +26,7 @@ DESCRIBE_TOKENS = Permission(Resource.USER, Operation.DESCRIBE_TOKENS)
 def handle(
     services: Services, context: RequestContext, request: DescribeDelegationTokenRequest
 ) -> Steps[DescribeDelegationTokenResponse]:
-    """No owners, given as null, means all."""
+    """List the visible tokens of the requested owners. If `owners` is null, list those of all owners."""
     if not context.session.may_use_tokens:
         raise KafkaError(ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED)
     secret = services.tokens.secret

@@ -26,7 +26,7 @@ PRODUCERS_PER_STEP = 500
 def handle(
     services: Services, context: RequestContext, request: DescribeProducersRequest
 ) -> Steps[DescribeProducersResponse]:
-    """If a partition is named several times, it is described once."""
+    """Describe the producers of each partition. If a partition is named several times, it is described once."""
     response = DescribeProducersResponse()
     answered: set[tuple[str, int]] = set()
     for topic in request.topics:

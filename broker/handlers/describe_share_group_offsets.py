@@ -178,7 +178,9 @@ def _to_count(services: Services, group_id: str, topics: Topics) -> Steps[Reques
 
 
 async def _ask_leaders(services: Services, group_id: str, topics: Topics, counted: Requested | None) -> None:
-    """Add what only the leaders know. One that does not answer is left out."""
+    """Add to `topics` what only the partition leaders know about jobs and dead letters.
+
+    A leader that does not answer is left out."""
     image = services.metadata.image
     by_place = {(topic.topic_id, each.partition_index): each for topic in topics for each in topic.partitions}
     leader_of = {

@@ -26,7 +26,7 @@ IDS_AT_ONCE = 100
 async def handle(
     services: Services, context: RequestContext, request: DescribeTransactionsRequest
 ) -> DescribeTransactionsResponse:
-    """If an id is given several times, it is described once."""
+    """Describe each transactional id. If an id is given several times, it is described once."""
     response = DescribeTransactionsResponse()
     for count, transactional_id in enumerate(dict.fromkeys(request.transactional_ids), 1):
         response.transaction_states.append(await _describe(services, context, transactional_id))
@@ -36,7 +36,7 @@ async def handle(
 
 
 async def _describe(services: Services, context: RequestContext, transactional_id: str) -> TransactionState:
-    """Topics that the sender may not describe are omitted."""
+    """Describe one transactional id. Topics that the sender may not describe are omitted."""
     try:
         require(services, context, DESCRIBE_TRANSACTIONAL_ID, transactional_id)
         described = await services.transactions.describe(transactional_id)

@@ -22,7 +22,7 @@ from millstream.protocol.messages.scram import (
 def handle(
     services: Services, context: RequestContext, request: DescribeUserScramCredentialsRequest
 ) -> Steps[DescribeUserScramCredentialsResponse]:
-    """No users, or null, means all users."""
+    """Describe the requested users, or all users if the list is empty or null."""
     require(services, context, DESCRIBE_CLUSTER)
     credentials = _by_user(services.metadata.image)
     asked = Counter([each.name for each in request.users]) if request.users else Counter(list(credentials))

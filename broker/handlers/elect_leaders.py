@@ -39,7 +39,7 @@ async def handle(services: Services, context: RequestContext, request: ElectLead
 
 
 def _refuse(request: ElectLeadersRequest, code: ErrorCode) -> Steps[ElectLeadersResponse]:
-    """In every partition as well, because v0 has no error for the whole request."""
+    """The response to a refused request. Every partition repeats the error, because v0 has no top-level error."""
     response = ElectLeadersResponse(error_code=code)
     for topic in request.topic_partitions or ():
         result = ReplicaElectionResult(topic=topic.topic)

@@ -143,7 +143,7 @@ def _remote_fetch(
     found: list[PartitionData],
     answer: Callable[[list[PartitionData]], Steps[FetchResponse]],
 ) -> RemoteFetch:
-    """Some of the records are only in object storage."""
+    """The deferred response to a fetch for which some records are only in object storage."""
 
     def answer_with_remote() -> Steps[FetchResponse]:
         yield from collector.convert_remote()

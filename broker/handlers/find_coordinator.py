@@ -42,7 +42,7 @@ NO_NODE = -1
 async def handle(
     services: Services, context: RequestContext, request: FindCoordinatorRequest
 ) -> FindCoordinatorResponse:
-    """If a key is given several times, it is answered once."""
+    """Find the coordinator of each key. If a key is given several times, it is answered once."""
     is_batched = context.api_version >= BATCHED_KEYS_MIN_VERSION
     keys: Sequence[str] = request.coordinator_keys if is_batched else [request.key]
     denied: list[tuple[str, KafkaError]] = []
@@ -60,7 +60,7 @@ async def handle(
     (coordinator,) = found
     return FindCoordinatorResponse(
         error_code=coordinator.error_code,
-        # These versions have no null for this field. For no error, Kafka sends "NONE".
+        # Before v4, this field is never sent as null. For no error, Kafka sends "NONE".
         error_message=coordinator.error_message or ErrorCode(coordinator.error_code).name,
         node_id=coordinator.node_id,
         host=coordinator.host,

@@ -19,7 +19,7 @@ from millstream.protocol.messages.internal import ForwardRequest, ForwardRespons
 async def handle(
     services: Services, context: RequestContext, request: ForwardRequest, *, apis: Mapping[int, Api]
 ) -> ForwardResponse:
-    """`apis` are those that can be forwarded.
+    """Handle a forwarded request on the active controller. `apis` are the APIs that can be forwarded.
 
     The request is authorised as that of its original principal and host. Only a node may name them."""
     require(services, context, CLUSTER_ACTION)

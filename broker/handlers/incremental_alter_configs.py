@@ -56,7 +56,7 @@ async def handle(
 def _changes(
     kind: Kind, existing: Mapping[str, str], resource: AlterConfigsResource, *, validate_only: bool
 ) -> Changes:
-    """Changes log levels at once, because the cluster does not store them."""
+    """The changes to store for a resource. Log levels are changed at once instead: the cluster does not store them."""
     alterations = [Alteration(config.name, config.config_operation, config.value) for config in resource.configs]
     if kind.definition_of is not None:
         return apply_alterations(existing, alterations, kind.definition_of)

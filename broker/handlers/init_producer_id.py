@@ -20,7 +20,7 @@ from millstream.broker.services.access import require, require_for_any
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
-# Idempotent producers need this for any one topic.
+# The permission that an idempotent producer needs, for at least one topic.
 WRITE_IDEMPOTENTLY = Permission(Resource.TOPIC, Operation.WRITE, or_on_cluster=Operation.IDEMPOTENT_WRITE)
 NO_PRODUCER_ID = -1
 NO_PRODUCER_EPOCH = -1
@@ -39,6 +39,6 @@ async def handle(services: Services, context: RequestContext, request: InitProdu
     except KafkaError as error:
         code = error.code
         if code in (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT):
-            # This is the error that producers retry.
+            # Producers retry COORDINATOR_LOAD_IN_PROGRESS, so it replaces these two errors.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         return InitProducerIdResponse(error_code=code, producer_epoch=NO_PRODUCER_EPOCH)

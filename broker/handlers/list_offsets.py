@@ -137,7 +137,9 @@ def _answer(
     answer: ListOffsetsPartitionResponse,
     searches: Searches,
 ) -> None:
-    """Without `isolation`, a follower answers, too, and records that are not committed count."""
+    """Fill in `answer` for one partition, or add a search of its remote log to `searches`.
+
+    Without `isolation`, a follower answers, too, and records that are not committed count."""
     partition = find_by_name(services, topic, requested.partition_index)
     error = (partition.check_replica if isolation is None else partition.check_leader)(requested.current_leader_epoch)
     if error is not ErrorCode.NONE:

@@ -25,7 +25,9 @@ KAFKAS_OTHER_STATES = frozenset({"Dead", "PrepareEpochFence"})
 def handle(
     services: Services, context: RequestContext, request: ListTransactionsRequest
 ) -> Steps[ListTransactionsResponse]:
-    """Unknown states are returned to the client, as in Kafka. They match nothing."""
+    """List the ids that match the filters.
+
+    Unknown states match nothing, and are returned to the client, as in Kafka."""
     known = {state.kafka_name for state in State} | KAFKAS_OTHER_STATES
     response = ListTransactionsResponse(
         unknown_state_filters=[name for name in request.state_filters if name not in known]

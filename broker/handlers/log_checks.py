@@ -26,7 +26,9 @@ from millstream.wal import StorageError
 
 
 async def check_log(services: Services, context: RequestContext, request: CheckLogRequest) -> CheckLogResponse:
-    """A report is answered at once. Otherwise, the response waits for the check of one segment and for its repair."""
+    """CheckLog: check one segment for damage, or note another node's report of damage.
+
+    A report is answered at once. Otherwise, the response waits for the check and for the repair."""
     require(services, context, CLUSTER_ACTION if request.is_report else ALTER_CLUSTER)
     partition = find_by_id(services, request.topic_id, request.partition)
     if request.is_report:
@@ -46,7 +48,9 @@ async def check_log(services: Services, context: RequestContext, request: CheckL
 
 
 def read_replica(services: Services, context: RequestContext, request: ReadReplicaRequest) -> ReadReplicaResponse:
-    """Any replica answers, whatever its role. As for the fetch of a follower, only brokers may ask."""
+    """ReadReplica: return batches of this replica, with which another broker repairs its own.
+
+    Any replica answers, whatever its role. As for the fetch of a follower, only brokers may ask."""
     require(services, context, CLUSTER_ACTION)
     if context.session.listener_name != services.config.inter_broker_listener_name:
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "only the listener for brokers serves this request")

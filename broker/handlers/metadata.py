@@ -130,7 +130,7 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
     answer = await services.all_topics.answer(services.slices, key, make)
     if len(image.brokers) > 1:
         await services.departures.confirm(answer.leaders)
-        # The same answer, unless the metadata has changed.
+        # This returns the same answer, unless the metadata has changed in the meantime.
         answer = await services.all_topics.answer(services.slices, key, make)
     return EncodedResponse(answer.body, has_throttle_time=version >= THROTTLE_TIME_MIN_VERSION)
 

@@ -53,8 +53,10 @@ logger = logging.getLogger(__name__)
 
 
 def raft_messages(services: Services, context: RequestContext, request: RaftMessagesRequest) -> RaftMessagesResponse:
-    """The response only has the cluster id, from v1 on, the active controller, from v2 on, and this process, from v3
-    on."""
+    """RaftMessages: pass Raft messages to the quorum of this node.
+
+    The response only has the cluster id (since v1), the active controller (since v2) and the incarnation id of this
+    process (since v3)."""
     senders = services.controller_senders
     if senders is None or is_allowed(services, context, CLUSTER_ACTION) or not senders.include(context.session):
         require(services, context, CLUSTER_ACTION)
@@ -77,7 +79,9 @@ def raft_messages(services: Services, context: RequestContext, request: RaftMess
 
 
 async def join_quorum(services: Services, context: RequestContext, request: JoinQuorumRequest) -> JoinQuorumResponse:
-    """v1 says whether the node is a configured voter that starts with an empty directory, and v2 which process asks."""
+    """JoinQuorum: a node asks for the metadata log, or reports the directory id of a voter.
+
+    v1 says whether the node is a configured voter that starts with an empty directory, and v2 which process asks."""
     require(services, context, CLUSTER_ACTION)
     if request.cluster_id is not None and not services.cluster_id:
         raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node is not part of a cluster yet")
@@ -121,7 +125,9 @@ async def remote_log(services: Services, context: RequestContext, request: Remot
 async def broker_registration(
     services: Services, context: RequestContext, request: BrokerRegistrationRequest
 ) -> BrokerRegistrationResponse:
-    """v2 adds the ids of log directories (KIP-858). A broker has one here. A new id means that it lost its data.
+    """BrokerRegistration: register a broker that has started.
+
+    v2 adds the ids of log directories (KIP-858). A broker has one here. A new id means that it lost its data.
 
     The fields of v1, v3 and v4 about ZooKeeper and the previous incarnation (KIP-866, KIP-966) are ignored."""
     require(services, context, CLUSTER_ACTION)
@@ -149,9 +155,10 @@ async def broker_registration(
 async def broker_heartbeat(
     services: Services, context: RequestContext, request: BrokerHeartbeatRequest
 ) -> BrokerHeartbeatResponse:
-    """v1 and v2 add log directories that are offline or cordoned (KIP-858, KIP-1066).
+    """BrokerHeartbeat: a broker reports that it is alive, and asks to be fenced, unfenced or shut down.
 
-    They are ignored: a broker has only one log directory here, and stops if it fails."""
+    v1 and v2 add log directories that are offline or cordoned (KIP-858, KIP-1066). They are ignored: a broker has only
+    one log directory here, and stops if it fails."""
     require(services, context, CLUSTER_ACTION)
     reports, has_more_reports = read_replica_reports(request)
     decision = await services.brokers.heartbeat(
@@ -177,7 +184,9 @@ async def broker_heartbeat(
 async def alter_partition(
     services: Services, context: RequestContext, request: AlterPartitionRequest
 ) -> AlterPartitionResponse:
-    """v2 names topics by id (KIP-841). v3 adds the broker epochs of the replicas (KIP-903)."""
+    """AlterPartition: a partition leader asks to change the in-sync replicas.
+
+    v2 names topics by id (KIP-841). v3 adds the broker epochs of the replicas (KIP-903)."""
     require(services, context, CLUSTER_ACTION)
     if context.api_version < ISR_WITH_EPOCHS_MIN_VERSION:
         for topic in request.topics:

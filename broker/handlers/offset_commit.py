@@ -74,9 +74,9 @@ class Commit:
         return topic.topic_id if self._uses_topic_ids else topic.name, partition.partition_index
 
     def check(self, refusal: ErrorCode) -> Steps[bool]:
-        """Returns whether the coordinator is needed. `refusal` is an error for all partitions, or NONE.
+        """Check the permissions for the partitions, and that they exist. Returns whether the coordinator is needed.
 
-        Sets the names of topics that are given by id."""
+        `refusal` is an error for all partitions, or NONE. Sets the names of topics that are given by id."""
         image = self._services.metadata.image
         for topic in self._request.topics:
             if self._uses_topic_ids:
@@ -119,7 +119,7 @@ class Commit:
                 await asyncio.sleep(0)
 
     def refuse(self, error: KafkaError, partitions: Iterable[Committed] | None = None) -> None:
-        """Without `partitions`, all get the error."""
+        """Set the error of `partitions`. Without `partitions`, all accepted partitions get it."""
         code = self._translate(error.code)
         for topic, partition in self._accepted.values() if partitions is None else partitions:
             self._codes[self._key(topic, partition)] = code

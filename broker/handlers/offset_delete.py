@@ -26,7 +26,7 @@ PARTITIONS_AT_ONCE = 500
 
 
 async def handle(services: Services, context: RequestContext, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
-    """Partitions that do not exist get an error. The coordinator handles the others."""
+    """Let the coordinator delete the offsets. Partitions that do not exist get an error instead."""
     require(services, context, DELETE_GROUP, request.group_id)
     existing, codes = await services.slices.run(_existing(services, context, request.topics))
     # At least one call: the coordinator checks the group even if there is nothing to delete.

@@ -39,7 +39,7 @@ GROUPS_AT_ONCE = 100
 
 
 async def handle(services: Services, context: RequestContext, request: OffsetFetchRequest) -> OffsetFetchResponse:
-    """If a group or partition is named several times, it is answered once."""
+    """Return the offsets of each group. If a group or partition is named several times, it is answered once."""
     version = context.api_version
     if version < GROUPS_MIN_VERSION:
         return await _fetch_one(services, context, request)
@@ -69,7 +69,9 @@ def _merge(groups: Sequence[OffsetFetchRequestGroup]) -> Steps[list[OffsetFetchR
 async def _fetch(
     services: Services, context: RequestContext, group: OffsetFetchRequestGroup, require_stable: bool
 ) -> OffsetFetchResponseGroup:
-    """If the request names no topics, those that the sender may not describe are omitted."""
+    """The committed offsets of one group.
+
+    If the request names no topics, those that the sender may not describe are omitted."""
     denied = check(services, context, DESCRIBE_GROUP, group.group_id)
     if denied:
         return OffsetFetchResponseGroup(group_id=group.group_id, error_code=denied)
@@ -163,7 +165,7 @@ def _as_before_v8(
             )
             yield
     if fetched.error_code and version < TOP_LEVEL_ERROR_MIN_VERSION:
-        # These versions report the error in each partition.
+        # Versions without a top-level error report the error in each partition.
         for requested in request.topics or ():
             answer = OffsetFetchResponseTopic(name=requested.name)
             response.topics.append(answer)

@@ -61,7 +61,7 @@ async def handle(
 
 
 def check_enabled(services: Services) -> None:
-    """Raises UNSUPPORTED_VERSION."""
+    """Raises UNSUPPORTED_VERSION if a setting or the feature streams.version switches the streams protocol off."""
     if STREAMS_PROTOCOL not in services.config.group_coordinator_rebalance_protocols:
         raise KafkaError(
             ErrorCode.UNSUPPORTED_VERSION,
@@ -92,7 +92,7 @@ def _check_topics(services: Services, context: RequestContext, request: StreamsG
 async def _create_topics(
     services: Services, context: RequestContext, missing: Sequence[tuple[TopicInfo, int]]
 ) -> str | None:
-    """Returns why topics could not be created."""
+    """Create the missing internal topics. Returns why some could not be created, or None."""
     denied = [topic.name for topic, _ in missing if not is_allowed(services, context, CREATE_TOPIC, topic.name)]
     if denied:
         return f"{context.session.principal} has no CREATE permission for {name_some(denied)}"

@@ -33,7 +33,7 @@ PARTITIONS_AT_ONCE = 200
 async def handle(
     services: Services, context: RequestContext, request: WriteTxnMarkersRequest
 ) -> WriteTxnMarkersResponse:
-    """The results have the order of the markers."""
+    """Write the markers. The results are in the same order as the markers of the request."""
     markers = [
         (marker, (topic.name, index))
         for marker in request.markers

@@ -150,7 +150,8 @@ async def _produce_in_slices(
 async def _hand_over(services: Services, context: RequestContext, request: ProduceRequest) -> Deferred:
     """Wait until other brokers lead, and pass the records on to them.
 
-    They check the permissions of this node, not those of the client. So this node checks those again."""
+    The new leaders check the permissions of this node, not those of the client. So this node checks the client's
+    permissions again."""
     await services.handover.wait_until_moved()
     denied = await _authorize_again(services, context, request, ())
     produce_here = partial(_produce_during_handover, services, context, request, denied)
@@ -160,7 +161,7 @@ async def _hand_over(services: Services, context: RequestContext, request: Produ
 async def _produce_during_handover(
     services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
 ) -> Deferred:
-    """This broker still leads some of the partitions."""
+    """Serve a request on this broker during its shutdown, for example because it still leads some of the partitions."""
     if request.transactional_id is not None:
         unverified = services.transaction_verifier.unverified_partitions(context.api_version, request)
         if unverified:
@@ -186,7 +187,9 @@ async def _verify_then_produce(
 async def _authorize_again(
     services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
 ) -> Denied:
-    """The sender may have lost a permission or its login while the request waited."""
+    """Check the login and the permissions again, which the sender may have lost while the request waited.
+
+    Returns `denied` and the topics that are denied now."""
     login = context.session.revocable_login
     if login is not None and login.is_revoked():
         raise CloseConnection("the login was deleted")
@@ -214,7 +217,9 @@ def _produce(
     denied: Denied,
     refused: Refused | None = None,
 ) -> Steps[GeneralProduce]:
-    """`refused`: partitions of transactions that their coordinator does not know."""
+    """Append the batches of the request, one partition in each step.
+
+    `refused`: partitions of transactions that their coordinator does not know."""
     pending = GeneralProduce(services, context, request, refused or {})
     now_ms = services.clock.now_ms()
     for topic in request.topic_data:
@@ -288,9 +293,10 @@ class GeneralProduce(PendingProduce):
         return find_by_id(self.services, topic.topic_id, index)
 
     def wait_until_durable(self) -> None:
-        """Everything is appended, except for large batches. Also with acks=0.
+        """Begin to wait for the group commit, also with acks=0. Call it when all but the large batches are appended.
 
-        The request's bytes count as memory in use until then. Otherwise a producer could be faster than the disk."""
+        The request's bytes count as memory in use until the commit. Otherwise a producer could be faster than the disk.
+        """
         if any(promise is not NO_PROMISE for promise in self.promises):
             self.services.partitions.when_durable(self.durable)
         else:
@@ -315,9 +321,10 @@ class GeneralProduce(PendingProduce):
         self.answer.resolve(self.response if self.acks else self._outcome_without_response())
 
     def _outcome_without_response(self) -> CloseConnection | None:
-        """With acks=0 there is no response. Closing the connection is the only way to report an error.
+        """The outcome of a request with acks=0: None, or CloseConnection if a partition failed.
 
-        The producer then reconnects and refreshes its metadata."""
+        There is no response, so closing the connection is the only way to report an error. The producer then reconnects
+        and refreshes its metadata."""
         failed = next((partition for partition in self._partitions if partition.error_code), None)
         if failed is None:
             return None

@@ -53,7 +53,7 @@ class FastProduce(PendingProduce):
     __slots__ = ("corrections", "encoded", "response")
 
     def append_all(self, response: PendingResponse, data: bytes, topics: list[LocalTopic]) -> None:
-        """Append all batches of the request. Hot."""
+        """Append all batches of the request. Hot path."""
         self.response = response
         self.corrections: dict[int, PartitionProduceResponse] | None = None
         now_ms, acks, promises = self.services.clock.now_ms(), self.acks, self.promises
@@ -104,7 +104,7 @@ class FastProduce(PendingProduce):
         return index, result.base_offset, result.log_append_time_ms, result.log_start_offset
 
     def _find(self, topic: bytes, index: int) -> Partition:
-        """Raises KafkaError: the partition is not on this node."""
+        """The local replica of a partition, by topic name or id. Raises KafkaError if it is not on this node."""
         if self.version >= TOPIC_ID_MIN_VERSION:
             return find_by_id(self.services, topic, index)
         return find_by_name(self.services, str(topic, "utf-8"), index)
@@ -130,7 +130,9 @@ class FastProduce(PendingProduce):
         response.connection.response_ready()
 
     def _set_throttle_time(self, throttle_ms: int) -> None:
-        """It is the last field of the encoded response. Only the tagged fields of flexible versions follow."""
+        """Write the throttle time into the encoded response.
+
+        It is the last field. Only the tagged fields of flexible versions follow."""
         if throttle_ms:
             end = len(self.encoded) - self.response.flexible_header
             self.encoded = self.encoded[: end - 4] + throttle_ms.to_bytes(4, "big") + self.encoded[end:]

@@ -41,7 +41,9 @@ async def produce_at_new_leaders(
     request: ProduceRequest,
     produce_here: Callable[[], Awaitable[Deferred]],
 ) -> Deferred:
-    """The caller has waited until other brokers lead. Calls `produce_here` if this one still leads a partition."""
+    """Pass the records on to the new leaders. The caller has waited until other brokers lead.
+
+    Calls `produce_here` instead if this broker still leads a partition."""
     if context.session.client_software_name in FOLLOW_LEADER_HINTS:
         return await produce_here()
     batches = [(topic, data) for topic in request.topic_data for data in topic.partition_data]

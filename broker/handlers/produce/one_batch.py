@@ -35,7 +35,7 @@ def begin(
 ) -> PendingResponse | None:
     """Append the records and add the pending response to the connection.
 
-    Returns None without side effects if the general path must serve the request. Hot."""
+    Returns None without side effects if the general path must serve the request. Hot path."""
     one = read_one_batch(data, position, end, version)
     if one is not None:
         acks, timeout_ms, topic, index, start, records_end = one
@@ -79,8 +79,8 @@ class OneBatchResponse(PendingResponse):
     def __init__(
         self, connection: Connection, request_bytes: int, encoded: bytes, promise: Promise, request: _Request
     ) -> None:
-        """`encoded` is the response if nothing goes wrong."""
-        # Without a call of the base class. `_hand_over` sets its other fields, which only `respond` needs.
+        """`encoded` is the response that is sent if nothing goes wrong."""
+        # The base class's `__init__` is not called. `_hand_over` sets the other fields, which only `respond` needs.
         self.connection = connection
         self.request_bytes = request_bytes
         self.frame = None
@@ -90,7 +90,7 @@ class OneBatchResponse(PendingResponse):
         self._request = request
 
     def durable(self) -> None:
-        """The group commit is complete, or the journal has failed. Hot."""
+        """Called when the group commit is complete, or the journal has failed. Hot path."""
         connection = self.connection
         if self._promise.intact and not connection.quotas.are_set:
             connection.send_short(self, self._encoded)
@@ -98,7 +98,7 @@ class OneBatchResponse(PendingResponse):
             self._hand_over(self._promise).durable()
 
     def replicated(self, error: ErrorCode) -> None:
-        """All in-sync replicas have the batch, or the wait has failed. Hot."""
+        """Called when all in-sync replicas have the batch, or the wait has failed. Hot path."""
         connection = self.connection
         if error is ErrorCode.NONE and not connection.quotas.are_set:
             connection.send_short(self, self._encoded)

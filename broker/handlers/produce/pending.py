@@ -32,10 +32,11 @@ _TRANSACTIONAL = 0x10
 # When a request has used the event loop for this long, `LargeBatches` appends its remaining batches.
 LOOP_MS_MAX = 10
 
-# The writer of a log reports only the code, because it fails the waits of many requests at once.
+# The message for a storage error. The writer of a log reports only the code, because it fails the waits of many
+# requests at once.
 STORAGE_MESSAGE = "the disk of the broker refused the records; `millstream cluster health` and the broker's log say why"
 
-# For a partition that does not wait for the group commit of the request.
+# The promise of a partition that does not wait for the group commit of the request.
 NO_PROMISE = Promise(None)
 
 
@@ -76,7 +77,7 @@ class PendingProduce:
         raise NotImplementedError
 
     def all_appended(self) -> None:
-        """`LargeBatches` has appended or refused all its batches of this request."""
+        """Called when `LargeBatches` has appended or refused all its batches of this request."""
         raise NotImplementedError
 
     def complete(self) -> None:
@@ -136,13 +137,13 @@ class PendingProduce:
         partition.when_committed(end_offset, partial(self.replicated, place), timeout_ms=self.timeout_ms)
 
     def replicated(self, place: int, error: ErrorCode) -> None:
-        """The wait for the high watermark of a partition has ended."""
+        """Called when the wait for the high watermark of a partition has ended."""
         if error is not ErrorCode.NONE:
             self.refuse(place, KafkaError(error))
         self._wait_ended()
 
     def durable(self) -> None:
-        """The group commit is complete, or the journal has failed. Hot."""
+        """Called when the group commit is complete, or the journal has failed. Hot path."""
         for promise in self.promises:
             if not promise.intact:
                 self._check_promises()
