@@ -15,7 +15,7 @@ from millstream.protocol.messages.transactions import (
     WriteTxnMarkersResponse,
 )
 
-# The newest versions. Older nodes get older ones.
+# The newest versions that this node sends. Older nodes get older ones.
 WRITE_TXN_MARKERS_VERSION = 2
 ADD_PARTITIONS_VERSION = 5
 # A marker waits for the in-sync replicas. After this time, the coordinator looks up the leader again.
@@ -26,14 +26,16 @@ R = TypeVar("R", bound=Response)
 
 
 class BrokerChannel:
-    """`connect(node id, client id)` opens a connection to another broker."""
+    """Sends the requests of transactions to other brokers.
+
+    `connect(node id, client id)` opens a connection to another broker."""
 
     def __init__(self, connect: Callable[[int, str], PeerConnection]) -> None:
         self._connect = connect
         self._peers: dict[tuple[int, str], PeerConnection] = {}
 
     async def write_markers(self, node_id: int, lane: Lane, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse:
-        """Raises PeerUnreachable."""
+        """Send WriteTxnMarkers to a broker. Raises PeerUnreachable."""
         return await self._send(
             node_id,
             lane.value,
@@ -57,7 +59,9 @@ class BrokerChannel:
     async def _send(
         self, node_id: int, use: str, request: Request, response_type: type[R], *, version: int, timeout_ms: float
     ) -> R:
-        """Each `use` has its own connection, because a broker serves one request of a connection at a time."""
+        """Send a request to a broker, and return its response.
+
+        Each `use` has its own connection, because a broker serves one request of a connection at a time."""
         peer = self._peers.get((node_id, use))
         if peer is None:
             peer = self._peers[node_id, use] = self._connect(node_id, "transactions")

@@ -46,18 +46,19 @@ Rule = Callable[[TransactionShard, TransactionDecision, Reply], None]
 
 @dataclass(frozen=True, slots=True)
 class DescribedTransaction:
-    """`partitions`: those of the open transaction, or those that have no marker yet."""
+    """A transaction as DescribeTransactions shows it.
+
+    `partitions` are those of the open transaction, or those that have no marker yet."""
 
     transaction: Transaction
     partitions: frozenset[Partition]
 
 
 class TransactionCoordinator:
-    """Implements `coordination.Coordinator` for `__transaction_state`.
+    """Coordinates the transactions of this node. Implements `coordination.Coordinator` for `__transaction_state`.
 
     `partition_count_of` returns the number of partitions of a topic, or None if it does not exist. `send_markers` sends
-    transaction markers to another broker.
-    """
+    transaction markers to another broker."""
 
     topic = TRANSACTION_STATE
 
@@ -233,7 +234,7 @@ class TransactionCoordinator:
     # --- administration ------------------------------------------------------------------------------------------
 
     async def describe(self, transactional_id: str) -> DescribedTransaction:
-        """Raises TRANSACTIONAL_ID_NOT_FOUND for an unknown id."""
+        """The state of a transactional id. Raises TRANSACTIONAL_ID_NOT_FOUND for an unknown id."""
         transaction: Transaction | None = await self._ask(
             transactional_id, lambda shard, decision, reply: shard.describe(transactional_id, decision, reply)
         )

@@ -31,7 +31,7 @@ class CountedTransactions(Protocol):
 
 
 class TransactionLimits:
-    """`counted` returns the transactional ids of this broker."""
+    """Checks the limits of this module. `counted` returns the transactional ids of this broker."""
 
     def __init__(
         self, config: BrokerConfig, clock: Clock, counted: Callable[[], Iterable[CountedTransactions]]
@@ -51,7 +51,9 @@ class TransactionLimits:
     def check_partitions(
         self, transactional_id: str, before: Transaction | None, after: Transaction
     ) -> KafkaError | None:
-        """`after` has more partitions. Returns an error if there are too many: its client then waits or aborts."""
+        """Check the limits for a transaction that gets more partitions: `after` is its new state.
+
+        Returns an error if there are too many. The client then waits or aborts."""
         is_open = before is not None and before.state is TransactionState.ONGOING
         known: frozenset[Partition] = before.partitions if before is not None else frozenset()
         limit = self._config.max_transaction_partitions
@@ -80,6 +82,8 @@ class TransactionLimits:
 
 
 def _must_abort(transaction: Transaction, why: str) -> KafkaError:
-    """Clients of the first generation do not know TRANSACTION_ABORTABLE. They abort after any unknown error."""
+    """The error that makes the producer abort its transaction.
+
+    V1 clients do not know TRANSACTION_ABORTABLE. They abort after any unknown error."""
     is_v2 = transaction.client_version == V2
     return KafkaError(ErrorCode.TRANSACTION_ABORTABLE if is_v2 else ErrorCode.POLICY_VIOLATION, why)

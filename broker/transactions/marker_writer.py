@@ -38,7 +38,9 @@ class MarkerWriter:
         self._clock = clock
 
     async def write_all(self, markers: Sequence[tuple[WritableTxnMarker, Partition]]) -> Sequence[ErrorCode]:
-        """Returns the result for each partition. All appends happen before the wait, so that one commit covers them."""
+        """Append markers, wait for their commit, and return the result for each partition.
+
+        All appends happen before the wait, so that one commit covers them."""
         codes = [ErrorCode.REQUEST_TIMED_OUT] * len(markers)
         missing = set(range(len(markers)))
         all_written = asyncio.get_running_loop().create_future()
@@ -89,14 +91,14 @@ class MarkerWriter:
             on_written(self._absence(topic, index))
             return
         if partition.mirror and partition.is_leader:
-            # A copy has the markers of its source. No transaction of this cluster could write to it.
+            # A mirrored partition has the markers of its source. No transaction of this cluster could write to it.
             on_written(ErrorCode.NONE)
             return
         try:
             if marker.transaction_version == V2:
                 partition.log.producer_states.check_marker_with_own_epoch(marker.producer_id, marker.producer_epoch)
             if topic == CONSUMER_OFFSETS:
-                # The group coordinator appends it, because it also applies the offsets of the transaction.
+                # The group coordinator appends this marker, because it also applies the offsets of the transaction.
                 producer = TransactionalProducer(marker.producer_id, marker.producer_epoch)
                 ended = self._groups.end_transaction(index, producer, _control_type(marker), marker.coordinator_epoch)
                 ended.add_done_callback(lambda ended: on_written(_code_of(ended.result())))

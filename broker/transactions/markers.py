@@ -51,7 +51,7 @@ _FENCED = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_F
 
 
 class Lane(Enum):
-    """Requests to the same broker do not wait for those in another lane."""
+    """One of the two connections that carry markers to a broker. Requests in one lane do not wait for the other."""
 
     PROMPT = "prompt"
     SLOW = "slow"
@@ -80,7 +80,9 @@ class _Destination:
 
 
 class MarkerSender:
-    """`on_written(coordinator partition, transaction)` is called when all partitions of a transaction are done."""
+    """Sends the markers of decided transactions, until every partition has one.
+
+    `on_written(coordinator partition, transaction)` is called when all partitions of a transaction are done."""
 
     def __init__(
         self,

@@ -62,7 +62,7 @@ def encode_record(record: TransactionRecord, transaction_version: int) -> tuple[
 
 
 def decode_record(key: bytes, value: bytes | None) -> TransactionRecord | None:
-    """Returns None for unknown record types. Raises ProtocolError."""
+    """Decode a record of `__transaction_state`. Returns None for unknown record types. Raises ProtocolError."""
     decoded = KEYS.decode(key)
     if decoded is None:
         return None

@@ -40,7 +40,9 @@ class PreparedTransaction:
 
 
 class TransactionShard:
-    """`coordinator_epoch` is the leader epoch of the partition. `transaction_version` returns the present level of the
+    """The transactional ids that one partition of `__transaction_state` stores.
+
+    `coordinator_epoch` is the leader epoch of the partition. `transaction_version` returns the present level of the
     feature. `limits` are those of the broker. `expiry_ms` returns the time by which ids expire, see `ExpiryClock`.
 
     `send_markers` is called for committed decisions only, and again for the same decision after a failover."""
@@ -98,7 +100,7 @@ class TransactionShard:
             elif transaction.state.is_prepared:
                 prepared.append(PreparedTransaction(transactional_id, transaction, self._coordinator_epoch))
 
-        # They are committed: the coordinator only loads committed records.
+        # These decisions are committed: the coordinator only loads committed records.
         for each in prepared:
             self._send_markers(each)
 
@@ -118,7 +120,7 @@ class TransactionShard:
         if kind == _COMPLETION:
             self._complete(transactional_id, transaction, decision)
         elif transaction.state is TransactionState.ONGOING:
-            # A new transaction replaces the timer, so it belongs to this one.
+            # A new transaction replaces the timer, so the expired timer belongs to the open transaction.
             self._fence(transactional_id, transaction, decision)
             self._retry_if_refused(key, decision)
 
@@ -146,7 +148,9 @@ class TransactionShard:
         decision: TransactionDecision,
         reply: Reply,
     ) -> None:
-        """Responds with producer id and epoch, or with PRODUCER_ID_NEEDED if `new_producer_id` is None and needed."""
+        """The rule for InitProducerId.
+
+        Responds with producer id and epoch, or with PRODUCER_ID_NEEDED if `new_producer_id` is None and needed."""
         transaction = self.transactions.get(transactional_id)
         if transaction is None:
             self._limits.check_new_id(transactional_id)
@@ -214,7 +218,7 @@ class TransactionShard:
         decision: TransactionDecision,
         reply: Reply,
     ) -> None:
-        """Responds with an error code for each partition."""
+        """Check that partitions belong to the open transaction. Responds with an error code for each."""
         decision.reply(reply, rules.verify_partitions(self.transactions.get(transactional_id), *producer, partitions))
 
     def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[Partition]:
@@ -232,7 +236,7 @@ class TransactionShard:
         decision: TransactionDecision,
         reply: Reply,
     ) -> None:
-        """Responds when the decision is committed. The markers follow."""
+        """The rule for EndTxn of V1 clients. Responds when the decision is committed. The markers follow."""
         prepared = rules.end(
             self.transactions.get(transactional_id), *producer, committed=committed, now_ms=decision.now_ms
         )
@@ -277,7 +281,7 @@ class TransactionShard:
     # --- the end of a transaction --------------------------------------------------------------------------------
 
     def markers_written(self, prepared: PreparedTransaction, decision: TransactionDecision) -> None:
-        """Every partition has its marker."""
+        """Complete a transaction, because every partition of it has its marker."""
         transaction = self.transactions.get(prepared.transactional_id)
         # A marker job of an earlier coordinator epoch may have reported first.
         if transaction == prepared.transaction:

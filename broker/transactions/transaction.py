@@ -42,7 +42,7 @@ Partition = tuple[str, int]
 
 
 class TransactionState(IntEnum):
-    """The numbers are those of Kafka's records."""
+    """The state of a transaction. The numbers are those of Kafka's records."""
 
     EMPTY = 0
     ONGOING = 1
@@ -64,7 +64,7 @@ class TransactionState(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """`start_ms` is -1 before the first transaction.
+    """The state of one transactional id. `start_ms` is -1 before the first transaction.
 
     `last_producer_epoch`: the epoch that the producer had before the present one. A request with it may be a retry.
     `previous_producer_id`: the id before the last change of the state.
@@ -154,7 +154,7 @@ def bump_epoch(transaction: Transaction, timeout_ms: int, now_ms: int, *, keep_l
 
 
 def begin_again(transaction: Transaction, timeout_ms: int, now_ms: int) -> Transaction:
-    """The producer keeps its epoch, because it has not used it yet."""
+    """The state after a repeated InitProducerId. The producer keeps its epoch, because it has not used it yet."""
     return replace(transaction, timeout_ms=timeout_ms, state=TransactionState.EMPTY, start_ms=-1, updated_ms=now_ms)
 
 
@@ -315,7 +315,7 @@ def _prepare(transaction: Transaction, *, committed: bool, now_ms: int, client_v
 
 
 def complete(transaction: Transaction, now_ms: int) -> Transaction:
-    """Every partition has its marker."""
+    """The state after every partition of the transaction has received its marker."""
     assert transaction.state.is_prepared, transaction
     producer_id, producer_epoch = transaction.next_producer
     return replace(

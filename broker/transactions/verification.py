@@ -39,7 +39,7 @@ from millstream.protocol.messages.transactions import (
 )
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, TRANSACTIONAL_BIT
 
-# V2 clients use these versions.
+# V2 clients use at least these versions of Produce and TxnOffsetCommit.
 PRODUCE_V2_MIN_VERSION = 12
 OFFSETS_V2_MIN_VERSION = 5
 _TOPIC_ID_MIN_VERSION = 13
@@ -118,7 +118,7 @@ class TransactionVerifier:
         transactional_id: str,
         unverified: Mapping[TransactionalProducer, Mapping[PartitionKey, Unverified]],
     ) -> dict[PartitionKey, KafkaError]:
-        """Returns the partitions whose records must be refused."""
+        """Verify the partitions of a produce request. Returns the partitions whose records must be refused."""
         client_version = V2 if version >= PRODUCE_V2_MIN_VERSION else V1
         refused: dict[PartitionKey, KafkaError] = {}
         for producer, partitions in unverified.items():
@@ -133,7 +133,9 @@ class TransactionVerifier:
     async def verify_offsets(
         self, version: int, transactional_id: str, producer: TransactionalProducer, partition: LocalPartition
     ) -> None:
-        """`partition` is that of the group in `__consumer_offsets`. Raises KafkaError."""
+        """Verify the transaction of a TxnOffsetCommit request.
+
+        `partition` is that of the group in `__consumer_offsets`. Raises KafkaError."""
         if not _needs_verification(partition, producer):
             return
         key = (partition.topic, partition.index)
@@ -173,10 +175,10 @@ class TransactionVerifier:
         *,
         client_version: int,
     ) -> Mapping[Partition, ErrorCode]:
-        """Returns the partitions that must not be written to, with the coordinator's error. The others may be.
+        """Ask the coordinator whether the partitions belong to the open transaction.
 
-        Partitions of V2 clients are also added to the transaction. If the coordinator does not answer, the error is
-        COORDINATOR_NOT_AVAILABLE."""
+        Returns the partitions that must not be written to, with the coordinator's error. Partitions of V2 clients are
+        also added to the transaction. If the coordinator does not answer, the error is COORDINATOR_NOT_AVAILABLE."""
         adds = client_version == V2
         pending = {
             each.partition: each.log.producer_states.begin_verification(
