@@ -47,7 +47,7 @@ class Shard(Protocol[R]):
 
     def encode(self, record: R) -> tuple[bytes, bytes | None]: ...
     def decode(self, key: bytes, value: bytes | None) -> R | None:
-        """Returns None if this coordinator does not know the record type."""
+        """Decode a log record. Returns None if this coordinator does not know the record type."""
         ...
 
     def replay(self, record: R, offset: int, producer: TransactionalProducer) -> None:
@@ -58,7 +58,7 @@ class Shard(Protocol[R]):
         ...
 
     def replay_marker(self, producer: TransactionalProducer, control_type: ControlType) -> None:
-        """The transaction of `producer` was committed or aborted."""
+        """Apply a transaction marker: the transaction of `producer` was committed or aborted."""
         ...
 
     def loaded(self, decision: Decision[R]) -> None:
@@ -267,7 +267,7 @@ class PartitionRuntime(Generic[S, R]):
             following = self._execute(decision)
 
     def _execute(self, decision: Decision[R]) -> Callable[[Decision[R]], None] | None:
-        """Returns the rule to run next, if any."""
+        """Carry out a decision: its records, timers and replies. Returns the rule to run next, if any."""
         following = self._write(decision) if decision.records else decision.then
         for key, delay_ms in decision.timers:
             if delay_ms is None:
@@ -323,7 +323,7 @@ class PartitionRuntime(Generic[S, R]):
         self._when_committed(end_offset, resume)
 
     def _append(self, batch: bytes, now_ms: int) -> int:
-        """Returns the offset of the first record."""
+        """Append a batch to the log. Returns the offset of the first record."""
         result = self.partition.append(batch, now_ms=now_ms, origin=AppendOrigin.COORDINATOR)
         assert not result.is_duplicate, "the log must not check the sequences of a coordinator"
         self._append_error = ErrorCode.NONE

@@ -71,7 +71,9 @@ def load(log: LoadableLog, end_offset: int, target: ReplayTarget) -> Steps[int]:
 
 
 def _verify(log: LoadableLog, chunk: bytes | memoryview, offset: int) -> Steps[None]:
-    """A damaged batch must not become state. The load fails, and succeeds after the repair."""
+    """Verify the checksums of the batches in `chunk`.
+
+    A damaged batch must not become state. The load fails, and succeeds after the repair."""
     try:
         for count, _ in enumerate(iterate_checked_batches(memoryview(chunk)), 1):
             if count % VERIFIED_AT_ONCE == 0:

@@ -27,7 +27,7 @@ RELOAD_DELAY_MAX_MS = 60_000
 # How often a request gets more data. Three times are enough, unless its group changes all the time.
 ATTEMPTS_MAX = 10
 
-# Every request of a transactional producer needs its partition.
+# How many results of `partition_for` are cached. Every request of a transactional producer needs its partition.
 _CACHED_MAX = 256
 
 R = TypeVar("R")
@@ -82,7 +82,7 @@ class CoordinatorRuntime(Generic[S, R]):
             runtime.close(ErrorCode.NOT_COORDINATOR)
 
     def close(self, code: ErrorCode = ErrorCode.COORDINATOR_NOT_AVAILABLE) -> None:
-        """The node shuts down. Waiting requests get the error `code`."""
+        """Close all coordinators, because the node shuts down. Waiting requests get the error `code`."""
         for runtime in self._runtimes.values():
             runtime.close(code)
         for index in tuple(self._leader_epochs):
@@ -216,21 +216,20 @@ class Coordinator(Protocol):
         ...
 
     def on_elected(self, partition: CoordinatorPartition, leader_epoch: int) -> None:
-        """This node became the leader of a partition of `topic`. A repeated epoch has no effect."""
+        """Called when this node became the leader of a partition of `topic`. A repeated epoch has no effect."""
         ...
 
     def on_resigned(self, index: int) -> None: ...
 
     def on_topics_deleted(self, topics: Mapping[str, bytes]) -> None:
-        """Any topics were deleted. `topics` maps their names to their ids.
+        """Forget what belongs to deleted topics. `topics` maps their names to their ids.
 
         Called on every node, and before `on_elected` for the same metadata change. A coordinator that is loaded later
-        may have records about a new topic with the same name.
-        """
+        may have records about a new topic with the same name."""
         ...
 
     def close(self) -> None:
-        """The node shuts down. Waiting requests get COORDINATOR_NOT_AVAILABLE."""
+        """Stop coordinating, because the node shuts down. Waiting requests get COORDINATOR_NOT_AVAILABLE."""
         ...
 
 
@@ -267,7 +266,7 @@ class CoordinatorRegistry:
         self._by_topic = {coordinator.topic: coordinator for coordinator in coordinators}
 
     def leadership_changed(self, partition: CoordinatorPartition, leader_epoch: int | None) -> None:
-        """This node became the leader of a partition of any topic, or lost its leadership (`leader_epoch=None`)."""
+        """Called when this node became the leader of a partition of any topic, or stopped (`leader_epoch=None`)."""
         coordinator = self._by_topic.get(partition.topic)
         if coordinator is None:
             return
