@@ -33,7 +33,7 @@ from millstream.protocol.messages.produce import ProduceResponse
 
 # Clients choose their ids, so the number of meters has a limit. Above it, clients lose the record of their usage.
 METERS_MAX = 10_000
-# As in Kafka, for the time of requests and for new connections.
+# The longest throttle for request time and for new connections, as in Kafka.
 SHORT_THROTTLE_MS_MAX = 1000
 NODE_SOFTWARE = ("millstream", "node")
 _PERCENT_PER_NS = 100 / 1e9
@@ -48,7 +48,9 @@ class _Limit:
 
 
 class ClientQuotas:
-    """Without quotas, `are_set` and `limit_time` are False, and the other methods are not called."""
+    """Measures the usage of clients, and computes their throttle times.
+
+    Without quotas, `are_set` and `limit_time` are False, and the other methods are not called."""
 
     def __init__(
         self,
@@ -59,8 +61,10 @@ class ClientQuotas:
         node_listener: str | None = None,
         working_ns: Callable[[], int] = time.perf_counter_ns,
     ) -> None:
-        """`node_listener` is the listener to which other nodes connect. Without an authorizer,
-        `node_users` identifies these nodes.
+        """Begin without any quotas.
+
+        `node_listener` is the listener to which other nodes connect. Without an authorizer, `node_users` identifies
+        these nodes.
 
         `working_ns` is a monotonic clock that advances while handlers run."""
         # Whether any user or client id has a quota.
@@ -133,7 +137,9 @@ class ClientQuotas:
     # --- the time of handlers ----------------------------------------------------------------------------------
 
     def record_time(self, session: Session, began_ns: int) -> None:
-        """A handler worked for this session since `began_ns`. A quota of 100 % is all the time of the event loop."""
+        """Count the time that a handler worked for this session since `began_ns`.
+
+        A quota of 100 % is all the time of the event loop."""
         limit = None if self._is_exempt(session) else self._limit(session, QuotaKey.REQUEST_PERCENTAGE)
         if limit is not None:
             limit.meter.record((self.working_ns() - began_ns) * _PERCENT_PER_NS, self._clock.monotonic_ms())

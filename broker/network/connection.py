@@ -70,7 +70,7 @@ class RequestDispatcher(Protocol):
     request_bytes: RequestBytes
     closing_warnings: LimitedWarnings
     quotas: ClientQuotas
-    # As they are encoded at the start of a request.
+    # The API keys whose requests do not wait for earlier ones, encoded as at the start of a request.
     pipelined_keys: tuple[bytes, ...]
 
     def dispatch(self, connection: Connection, data: bytes | bytearray, start: int, end: int, /) -> None: ...
@@ -167,7 +167,7 @@ class Connection(asyncio.Protocol):
             and self._transport is not None
             and not dispatcher.request_bytes.is_full
         ):
-            # Hot: exactly one request of an idle client. It starts at once, and is no reason to stop reading.
+            # Hot path: exactly one request of an idle client. It starts at once, and is no reason to stop reading.
             dispatcher.dispatch(self, data, 4, end)
         else:
             self._split_frames(data)
@@ -210,7 +210,7 @@ class Connection(asyncio.Protocol):
             self._pause_or_resume_reading()
 
     def large_frame_received(self, data: bytearray) -> None:
-        """`data` is the complete frame, beginning with its size field."""
+        """Handle a frame that `LargeFrame` has received. `data` begins with the size field."""
         self._read_by(self)
         self._partial.release()
         self._frame_received(data, 4, len(data))
@@ -223,7 +223,7 @@ class Connection(asyncio.Protocol):
 
     def resume_writing(self) -> None:
         if self._unsent:
-            # Not at once: asyncio reports a lost connection twice if a write fails in this callback.
+            # Deferred, because asyncio reports a lost connection twice if a write fails in this callback.
             asyncio.get_running_loop().call_soon(self._go_on)
         else:
             self._go_on()
@@ -375,7 +375,7 @@ class Connection(asyncio.Protocol):
             self.dispatcher.flush_soon(self)
 
     def send_short(self, pending: PendingResponse, frame: bytes) -> None:
-        """Complete a request with a response of a few bytes. It is sent at once if nothing else waits. Hot."""
+        """Complete a request with a response of a few bytes. It is sent at once if nothing else waits. Hot path."""
         in_flight, transport = self._in_flight, self._transport
         is_alone = len(in_flight) == 1 and not (self._waiting or self._unsent or self._reading_paused or self._draining)
         if is_alone and transport is not None:
@@ -453,7 +453,7 @@ class Connection(asyncio.Protocol):
             return False
         if self._last_active_ms > oldest_ms:
             return False
-        # It was closed before, and the client still has not read the last responses.
+        # The connection was closed before, and the client still has not read the last responses.
         if self._closing is not None:
             self.abort()
         else:
@@ -480,7 +480,7 @@ class Connection(asyncio.Protocol):
         self._pause_or_resume_reading()
 
     def set_client_id(self, client_id: str) -> None:
-        """The client has sent a request with another client id."""
+        """Replace the session, because the client has sent a request with another client id."""
         self.session = replace(self.session, client_id=client_id)
         encoded = client_id.encode()
         self.encoded_client_id = len(encoded).to_bytes(2) + encoded

@@ -36,8 +36,8 @@ T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 
-# Arguments: services, connection, response encoder, correlation id, version, received data, start of the message in the
-# data, end of the frame in the data.
+# The fast path of an API, see `Api.begin_fast`. Arguments: services, connection, response encoder, correlation id,
+# version, received data, start of the message in the data, end of the frame in the data.
 BeginFast = Callable[[Any, Connection, Encoder, int, int, bytes, int, int], PendingResponse | None]
 
 # API key and version as one number, and the correlation id. Every frame has them.
@@ -112,7 +112,9 @@ class Dispatcher:
         quotas: ClientQuotas | None = None,
         pipelined: Iterable[int] = (),
     ) -> None:
-        """Requests with an API key in `pipelined` do not wait for earlier ones. Responses still leave in order.
+        """Create a dispatcher.
+
+        Requests with an API key in `pipelined` do not wait for earlier ones. Responses still leave in order.
 
         This is for the APIs of other nodes, which only pipeline independent requests."""
         self.clock = clock
@@ -128,7 +130,7 @@ class Dispatcher:
         self.request_bytes = RequestBytes()
         self.closing_warnings = LimitedWarnings(logger, clock)
         self._routes: dict[tuple[int, int], _Route] = {}
-        # By the first four bytes of a frame: API key and version.
+        # The fast paths, by the first four bytes of a frame: API key and version.
         self._fast_routes: dict[int, _FastRoute] = {}
         self._to_flush: list[Connection] = []
         # asyncio keeps only weak references to tasks.
@@ -248,7 +250,7 @@ class Dispatcher:
     ) -> bool:
         """Try the fast path. Returns False without side effects if the general path must handle the request.
 
-        Hot: reads the request header without creating a `RequestHeader`."""
+        Hot path: reads the request header without creating a `RequestHeader`."""
         route = fast.route
         if route is None:
             route = fast.route = self._route(fast.api.key, fast.version)
@@ -355,7 +357,7 @@ class Dispatcher:
         task.add_done_callback(self._tasks.discard)
 
     def _fail(self, pending: PendingResponse, route: _Route, context: RequestContext, error: Exception) -> None:
-        """A handler raised `error`.
+        """Answer a request whose handler raised `error`.
 
         CloseConnection closes the connection. A KafkaError is an error of the whole request. For any other exception
         the answer is UNKNOWN_SERVER_ERROR."""

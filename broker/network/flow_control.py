@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-# More than a disk commits in a second, and less than the memory of a small node.
+# The default limit: more than a disk commits in a second, and less than the memory of a small node.
 REQUEST_BYTES_MAX = 512 * 1024 * 1024
 
 
@@ -23,7 +23,7 @@ class Pausable(Protocol):
         ...
 
     def memory_changed(self) -> None:
-        """`is_full` has changed."""
+        """Called when `RequestBytes.is_full` has changed."""
         ...
 
     def drop_stalled(self) -> None:
@@ -36,7 +36,7 @@ class RequestBytes:
 
     def __init__(self, bytes_max: int = REQUEST_BYTES_MAX) -> None:
         self._bytes_max = bytes_max
-        # In the order in which they connected.
+        # All connections, in the order in which they connected.
         self._connections: dict[Pausable, None] = {}
         # True from the moment when the limit is reached until half of it is free.
         self.is_full = False

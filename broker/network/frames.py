@@ -55,7 +55,7 @@ class PartialFrame:
         self._wanted_bytes = 4 + int.from_bytes(data[:4]) if len(data) >= 4 else 4
 
     def add(self, data: bytes) -> bytes:
-        """Returns the frame and all data behind it, or nothing while it is incomplete."""
+        """Add received data. Returns the frame and all data behind it, or b"" while the frame is incomplete."""
         self._pieces.append(data)
         self.held_bytes += len(data)
         if self.held_bytes < self._wanted_bytes:
@@ -81,7 +81,7 @@ class PartialFrame:
 
 class LargeFrame(asyncio.BufferedProtocol):
     def __init__(self, connection: FrameReceiver, frame_bytes: int, pieces: list[bytes]) -> None:
-        """`pieces` is the part of the frame that has already arrived."""
+        """Allocate the buffer. `pieces` is the part of the frame that has already arrived."""
         self.buffer: bytearray = _uninitialized_bytearray(None, frame_bytes)
         self._connection = connection
         self._missing = memoryview(self.buffer)

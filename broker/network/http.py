@@ -22,14 +22,16 @@ class HttpError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class HttpRequest:
-    """`query` has the parameters behind the question mark, without decoding of percent signs, and `query_text` is their
+    """An HTTP request that was received completely.
+
+    `query` has the parameters behind the question mark, without decoding of percent signs, and `query_text` is their
     text. The names in `headers` are in lower case. A HEAD request has the method GET: its response is the same without
     the content. `has_client_left` returns True when the client no longer waits for the response."""
 
     method: str
     path: str
     query: Mapping[str, str]
-    # These may contain passwords.
+    # The body and the headers may contain passwords, so they are not in the repr.
     body: bytes = field(repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     client_host: str = ""
@@ -39,7 +41,9 @@ class HttpRequest:
 
 @dataclass(frozen=True, slots=True)
 class HttpResponse:
-    """A long response is an iterator. Its next part is requested when the client has read most of the former ones."""
+    """An HTTP response.
+
+    Long content is an iterator. Its next part is requested when the client has read most of the former ones."""
 
     content: bytes | AsyncIterator[bytes]
     content_type: str = "application/json"

@@ -19,15 +19,15 @@ from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
 
 HEADER_BYTES_MAX = 16 * 1024
 PART_BYTES = 64 * 1024
-# Until the next request begins. Longer than Go's clients keep a connection (90 s), so that they rarely use one that is
-# being closed.
+# How long to wait for the next request. Longer than Go's clients keep a connection (90 s), so that they rarely use one
+# that is being closed.
 IDLE_TIMEOUT_S = 120.0
 HEAD_TIMEOUT_S = 10.0
 BODY_TIMEOUT_S = 60.0
 # Time limit for the client to read each part of a response.
 SEND_TIMEOUT_S = 30.0
-# For the rest of a refused request. If it were not read, the system would reset the connection, and the client could
-# lose the response.
+# How long to read and discard the rest of a refused request. If it were not read, the system would reset the
+# connection, and the client could lose the response.
 DISCARD_TIMEOUT_S = 5.0
 NOT_ASCII = re.compile(rb"[\x80-\xff]")
 
@@ -138,7 +138,7 @@ class HttpConnection:
         return self._protocol.their_state not in (h11.IDLE, h11.SEND_BODY, h11.ERROR)
 
     async def send(self, response: HttpResponse) -> None:
-        """Raises ConnectionError or TimeoutError if the client does not read the response."""
+        """Send a response. Raises ConnectionError or TimeoutError if the client does not read the response."""
         # Names and values as bytes, because h11 encodes text as ASCII.
         headers = [(name.encode(), value.encode()) for name, value in response.headers.items()]
         if response.status is not HTTPStatus.NO_CONTENT:

@@ -29,7 +29,9 @@ TLS_HANDSHAKE_TIMEOUT_S = 10.0
 
 
 class HttpServer:
-    """`answer` returns the response, or raises HttpError. `error_content` returns the JSON of an error response."""
+    """An HTTP server on the event loop.
+
+    `answer` returns the response, or raises HttpError. `error_content` returns the JSON of an error response."""
 
     def __init__(
         self,
@@ -45,7 +47,7 @@ class HttpServer:
         self._body_bytes_max = body_bytes_max
         self._server: asyncio.Server | None = None
         self._connections: set[asyncio.StreamWriter] = set()
-        # Those without a complete request: idle ones, and slow or silent clients. The longest wait comes first.
+        # Connections without a complete request: idle ones, and slow or silent clients. The longest wait comes first.
         self._waiting: dict[asyncio.StreamWriter, None] = {}
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:

@@ -42,7 +42,7 @@ class OpenConnections:
 
 @dataclass(frozen=True, slots=True)
 class ListenerLimits:
-    """The listener refuses connections while all listeners together have `connections_max`."""
+    """The limits of a listener. It refuses connections while all listeners together have `connections_max`."""
 
     frame_bytes_max: int
     connections_max: int
@@ -50,7 +50,7 @@ class ListenerLimits:
     connection_idle_ms_max: int
     # New connections per second. None if there is no limit.
     creation_rate_max: int | None = None
-    # For the connections of this listener alone. None if there is no limit.
+    # The limit for the connections of this listener alone. None if there is no limit.
     own_connections_max: int | None = None
     # Replaces `connections_per_ip_max` for these addresses.
     connections_per_ip_overrides: Mapping[str, int] = field(default_factory=dict)
@@ -162,7 +162,7 @@ class Listener:
 
     @property
     def tls_context(self) -> ssl.SSLContext:
-        """For new connections. Only for a listener with TLS."""
+        """The TLS context for new connections. Only a listener with TLS has one."""
         assert self._acceptor is not None
         return self._acceptor.rules.context
 

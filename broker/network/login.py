@@ -47,9 +47,9 @@ from millstream.protocol.messages.sasl import (
 
 logger = logging.getLogger(__name__)
 
-# Kafka only has the limit for idle connections, which is ten minutes.
+# The time that a client has to log in. Kafka only has the limit for idle connections, which is ten minutes.
 LOGIN_TIMEOUT_S = 30.0
-# More than any mechanism needs.
+# The most requests in one login. No mechanism needs this many.
 REQUESTS_MAX = 20
 # Partially received requests of all clients that have not logged in to a listener.
 UNFINISHED_BYTES_MAX = 64 * 1024 * 1024
@@ -69,7 +69,7 @@ class Logins:
         self.dispatcher = dispatcher
         self.warnings = LimitedWarnings(logger, dispatcher.clock)
         self.unfinished_bytes = 0
-        # The oldest first.
+        # The logins in progress, the oldest first.
         self.unfinished: dict[Login, None] = {}
 
     @property
@@ -322,7 +322,9 @@ class Login(asyncio.Protocol):
         pending.respond(response)
 
     def _pending(self, correlation_id: int, response_type: type[Response], version: int) -> PendingResponse:
-        """The responses are sent in the order of the requests, also with that to ApiVersions."""
+        """Add a pending response to the connection.
+
+        So all responses are sent in the order of the requests, including the response to ApiVersions."""
         key = response_type.__schema__.api
         assert key is not None
         pending = PendingResponse(

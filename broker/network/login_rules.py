@@ -21,15 +21,17 @@ from millstream.broker.security import (
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# A hundred years. Java's clients convert the time to nanoseconds, and fail if these overflow.
+# The longest validity of a login: a hundred years. Java's clients convert the time to nanoseconds, and fail if these
+# overflow.
 SESSION_MS_MAX = 100 * 365 * 24 * 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
 class LoginRules:
-    """`mechanisms` creates the exchange for a login, by the name of the mechanism.
+    """What a listener accepts as a login.
 
-    After `session_ms_max`, clients must log in again. 0 means never."""
+    `mechanisms` creates the exchange for a login, by the name of the mechanism. After `session_ms_max`, clients must
+    log in again. 0 means never."""
 
     mechanisms: Mapping[str, Callable[[], ServerExchange]]
     request_bytes_max: int

@@ -36,9 +36,9 @@ from millstream.protocol.messages.api_versions import ApiVersionsResponse
 
 BACKOFF_S_MIN = 0.02
 BACKOFF_S_MAX = 0.5
-# Only a host that drops packets exceeds this: others accept or refuse a connection within milliseconds.
+# Time to connect. Only a host that drops packets exceeds it: others accept or refuse a connection within milliseconds.
 CONNECT_TIMEOUT_S = 2.0
-# A busy node takes longer for its part of a TLS handshake.
+# Time to connect with TLS. A busy node takes longer for its part of a TLS handshake.
 TLS_CONNECT_TIMEOUT_S = 10.0
 # Time for the response to ApiVersions. Longer, because a busy node accepts connections before it can answer.
 API_VERSIONS_TIMEOUT_S = 10.0
@@ -55,11 +55,12 @@ R = TypeVar("R", bound=Response)
 
 
 class PeerConnection:
-    """`address` is called before each attempt to connect. `on_closed` is called when the other side or a failure ended
-    an open connection, but not after `close`. `on_opened` gets the host and its IP address.
+    """A connection to another node, which reconnects when needed.
 
-    All methods must be called on the event loop's thread.
-    """
+    `address` is called before each attempt to connect. `on_closed` is called when the other side or a failure ended an
+    open connection, but not after `close`. `on_opened` gets the host and its IP address.
+
+    All methods must be called on the event loop's thread."""
 
     def __init__(
         self,
@@ -223,7 +224,7 @@ class PeerConnection:
         return PeerLink(self._client_id, self._loop, self._link_ended)
 
     async def _log_in(self, link: PeerLink, login: ClientExchange, address: Address) -> int:
-        """Returns how many ms the login is valid. 0 means without limit."""
+        """Log in over `link`. Returns how many ms the login is valid. 0 means without limit."""
         try:
             async with asyncio.timeout(self._api_versions_timeout_s):
                 return await link.log_in(login)
@@ -249,7 +250,9 @@ class PeerConnection:
                 return
 
     async def _request_versions(self, link: PeerLink, address: Address) -> PeerVersions | None:
-        """None if the other node closes the connection: it does not support ApiVersions, or it is shutting down."""
+        """Ask the other node for its API versions.
+
+        Returns None if it closes the connection: it does not support ApiVersions, or it is shutting down."""
         if link.ended.done():
             return None
         try:

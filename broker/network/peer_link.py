@@ -97,7 +97,9 @@ class PeerLink(asyncio.Protocol):
         )
 
     async def log_in(self, login: ClientExchange) -> int:
-        """Returns how many ms the login is valid. 0 means without limit. Raises LoginFailed or PeerUnreachable."""
+        """Log in to the other node, and return how many ms the login is valid. 0 means without limit.
+
+        Raises LoginFailed or PeerUnreachable."""
         response: Response | None = None
         request = next_login_request(login)
         while request is not None:

@@ -36,7 +36,7 @@ class Reauthentication:
     def __init__(
         self, connection: Connection, dispatcher: Dispatcher, rules: LoginRules, first: ServerExchange
     ) -> None:
-        """`first` is the exchange of the first login."""
+        """Begin to watch the login's expiry. `first` is the exchange of the first login."""
         self.clock = dispatcher.clock
         self.request_bytes = dispatcher.request_bytes
         self.closing_warnings = dispatcher.closing_warnings

@@ -74,7 +74,7 @@ def send(transport: asyncio.Transport, pieces: Sequence[Piece]) -> Sequence[Piec
     """Send the pieces of one or more responses. Returns the rest, to be sent when the transport has no unsent data.
 
     Raises StorageError if a piece cannot be read from its file. The response is then incomplete, so that the caller
-    must close the connection. Hot: called for each connection with responses in each event-loop iteration."""
+    must close the connection. Hot path: called for each connection with responses in each event-loop iteration."""
     for piece in pieces:
         if not isinstance(piece, _IN_MEMORY):
             return _send_from_files(transport, pieces)

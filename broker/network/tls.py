@@ -38,9 +38,10 @@ _NOT_TLS = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class TlsRules:
-    """`user_of` receives the certificate of a client, or b"" if the client has none.
+    """The TLS context of a listener, and how a certificate names a user.
 
-    It returns the name of the user, or None to refuse the client."""
+    `user_of` receives the certificate of a client, or b"" if the client has none. It returns the name of the user, or
+    None to refuse the client."""
 
     context: ssl.SSLContext
     user_of: Callable[[bytes], str | None]
@@ -179,7 +180,7 @@ class _Handshake:
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
-        """uvloop checks this with `isinstance`."""
+        """Pretend to be an `SSLContext`, because uvloop checks that with `isinstance`."""
         return ssl.SSLContext
 
     def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, **arguments: Any) -> ssl.SSLObject:
