@@ -10,7 +10,7 @@ import msgspec
 
 from millstream.broker.security.permissions import Operation, Resource
 
-# As a principal, host or resource name: any.
+# Wildcards: the first matches any principal, the second any host or resource name.
 ANY_PRINCIPAL = "User:*"
 WILDCARD = "*"
 
@@ -23,7 +23,7 @@ class PatternType(IntEnum):
 
 
 class AclEffect(IntEnum):
-    """Kafka calls it the permission type."""
+    """Whether an entry allows or denies. Kafka calls it the permission type."""
 
     DENY = 2
     ALLOW = 3

@@ -33,7 +33,7 @@ class Decisions:
         self._clock = clock
         self._outcome = outcome
         self._level = level
-        # Hot: called for each produce request.
+        # Hot path: called for each produce request.
         self.are_logged: Callable[[], bool] = partial(logger.isEnabledFor, level)
         self._logged: set[tuple[str, ...]] = set()
         self._omitted = 0
@@ -42,7 +42,9 @@ class Decisions:
     def log(
         self, principal: str, host: str, operation: str, resource: str, name: str, *, api: str, rule: Callable[[], str]
     ) -> None:
-        """`rule` returns the reason. It is only called if a line is written."""
+        """Log a decision, at most once per period.
+
+        `rule` returns the reason, and is only called if a line is written."""
         now_ms = self._clock.monotonic_ms()
         if now_ms >= self._period_ends_ms:
             if self._omitted:

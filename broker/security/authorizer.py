@@ -37,7 +37,7 @@ _IMPLIED_BY: Mapping[Operation, frozenset[Operation]] = {
 
 
 class Authorizer:
-    """Call `update` with all entries whenever they change."""
+    """Decides about requests by the ACLs. Call `update` with all entries whenever they change."""
 
     def __init__(
         self, audit_log: AuditLog, *, super_users: Collection[str] = (), allow_if_no_acl: bool = False
@@ -70,7 +70,7 @@ class Authorizer:
         self._writable_count = 0
 
     def allows(self, principal: str, host: str, operation: Operation, resource: Resource, name: str) -> bool:
-        """Whether `principal` may do this from `host`, an IP address. Hot."""
+        """Whether `principal` may do this from `host`, an IP address. Hot path."""
         key = (principal, host, operation, resource, name)
         decision = self._decisions.get(key)
         if decision is None:
@@ -200,7 +200,7 @@ class _Entries:
 
 
 def _applies(acl: Acl, principal: str, host: str, operation: Operation) -> bool:
-    """`host` is canonical. The resource is not compared."""
+    """Whether an entry applies to this principal, canonical host and operation. The resource is not compared."""
     if acl.effect is AclEffect.ALLOW and acl.operation in _IMPLIED_BY.get(operation, ()):
         return _applies_exactly(acl, principal, host, acl.operation)
     return _applies_exactly(acl, principal, host, operation)

@@ -21,7 +21,9 @@ NONCE_BYTES = 24
 
 @dataclass(frozen=True, slots=True)
 class ClientSecurity:
-    """`context` is for TLS, and `new_login` begins a login at a host. `problem` says why connecting is not possible."""
+    """How a client encrypts its connections and logs in.
+
+    `context` is for TLS, and `new_login` begins a login at a host. `problem` says why connecting is not possible."""
 
     context: ssl.SSLContext | None = None
     # Not in the repr, which would show the password.
@@ -32,7 +34,7 @@ class ClientSecurity:
 
 
 def login_with(mechanism: str, user: str, password: str) -> Callable[[str], ClientExchange]:
-    """`mechanism` is one of PASSWORD_MECHANISMS."""
+    """A function that begins a login with a password. `mechanism` is one of PASSWORD_MECHANISMS."""
     return partial(_new_login, mechanism, user, password)
 
 
@@ -43,9 +45,10 @@ def _new_login(mechanism: str, user: str, password: str, host: str) -> ClientExc
 
 
 def login_with_kerberos(service: str, keytab: tuple[str, str] | None) -> Callable[[str], ClientExchange]:
-    """`service` is the first part of the server's principal. `keytab`: the own principal, and the file with its key.
+    """A function that begins a login with Kerberos. Raises ConfigError without the extra `kerberos`.
 
-    Without `keytab`, the tickets of `kinit` are used. Raises ConfigError without the extra `kerberos`."""
+    `service` is the first part of the server's principal. `keytab` is the own principal, and the file with its key.
+    Without `keytab`, the tickets of `kinit` are used."""
     principal, path = keytab or (None, None)
     return partial(load_kerberos().KerberosClient, service, principal, path)
 

@@ -41,12 +41,14 @@ _LIBRDKAFKA_KEYS = {"sasl.mechanisms": "sasl.mechanism", "ssl.ca.location": "ssl
 
 
 def read_client_config(path: str) -> ClientSecurity:
-    """Raises ConfigError."""
+    """The TLS and login settings in a `client.properties` file. Raises ConfigError."""
     return client_security(client_settings(path), path)
 
 
 def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
-    """`origin` names the source of the settings in errors. Raises ConfigError."""
+    """Build the TLS context and the login from client settings.
+
+    `origin` names the source of the settings in errors. Raises ConfigError."""
     settings = dict(given)
     protocol = settings.get("security.protocol", "PLAINTEXT")
     context = _context(protocol, settings) if protocol.endswith("SSL") else None
@@ -69,7 +71,9 @@ def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
 
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
-    """For other servers of the same authority. None if the settings do not name one. Raises ConfigError."""
+    """A TLS context for other servers whose certificates come from the same authority.
+
+    Returns None if the settings have no trust store. Raises ConfigError."""
     return _context("SSL", settings) if any(key.startswith("ssl.truststore.") for key in settings) else None
 
 

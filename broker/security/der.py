@@ -48,7 +48,7 @@ class Element:
 
 
 def read_element(data: bytes, position: int = 0) -> Element:
-    """Raises ValueError if the data is malformed."""
+    """Read the DER value at `position`. Raises ValueError if the data is malformed."""
     if len(data) < position + 2:
         raise ValueError("truncated DER")
     tag, size = data[position], data[position + 1]

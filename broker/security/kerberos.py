@@ -21,7 +21,8 @@ from millstream.broker.security.login import LoginFailed
 
 # The first byte is the security layer "none", the others are the size of its messages.
 _NO_LAYER = b"\x01\x00\x00\x00"
-# Kept in memory, and shared by the connections of a process, so that each ticket is requested once.
+# The ticket cache. It is kept in memory, and shared by the connections of a process, so that each ticket is requested
+# once.
 _TICKETS = "MEMORY:millstream"
 
 
@@ -46,7 +47,9 @@ class ServiceKey:
 
 
 class KerberosServer:
-    """`user_of` takes the principal of the client and the realm of the node. It returns None to refuse the client."""
+    """The server's side of one login.
+
+    `user_of` takes the principal of the client and the realm of the node. It returns None to refuse the client."""
 
     mechanism = "GSSAPI"
     blocks = True
@@ -91,9 +94,10 @@ class KerberosServer:
 
 @dataclass(slots=True)
 class KerberosClient:
-    """`service` is the first part of the server's principal, and `host` its address.
+    """The client's side of one login.
 
-    Without `keytab`, the tickets of `kinit` are used."""
+    `service` is the first part of the server's principal, and `host` its address. Without `keytab`, the tickets of
+    `kinit` are used."""
 
     service: str
     principal: str | None

@@ -31,7 +31,7 @@ _WHITENER = b"Mighty Aphrodite"
 
 _PEM_LINE = 64
 _PEM_BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \1-----", re.DOTALL)
-# Of keys that are encrypted in the format of older programs.
+# The header lines of keys that are encrypted in the format of older programs.
 _PEM_HEADER = re.compile(r"Proc-Type: *4,ENCRYPTED|DEK-Info: *[\w-]+,[0-9A-Fa-f]+")
 
 
@@ -41,7 +41,9 @@ class StoreError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class KeyStore:
-    """All in PEM. `key` and its `chain` are empty in a trust store. `password` is that of the key, if it has one."""
+    """The contents of a key or trust store, as PEM.
+
+    `key` and its `chain` are empty in a trust store. `password` is that of the key, if it has one."""
 
     key: str = field(default="", repr=False)
     chain: str = ""
@@ -50,7 +52,7 @@ class KeyStore:
 
 
 def read_store(data: bytes, *, password: str | None, key_password: str | None) -> KeyStore:
-    """Raises StoreError."""
+    """Read a key or trust store in PEM, PKCS12 or JKS. Raises StoreError."""
     if data[:4] == _JKS_MAGIC.to_bytes(4, "big"):
         return _read_jks(data, password, key_password)
     if data[:1] == bytes([_DER_SEQUENCE]):
@@ -152,7 +154,9 @@ def _read_jks(data: bytes, password: str | None, key_password: str | None) -> Ke
 
 
 def _decrypt_key(encrypted: bytes, password: str) -> bytes:
-    """Sun's own algorithm: the key is XORed with a chain of SHA-1 digests that starts with a salt."""
+    """Decrypt the private key of a JKS store.
+
+    Sun's own algorithm: the key is XORed with a chain of SHA-1 digests that starts with a salt."""
     _, protected = read_element(encrypted).children()
     salt, check = protected.content[:_DIGEST_BYTES], protected.content[-_DIGEST_BYTES:]
     body = protected.content[_DIGEST_BYTES:-_DIGEST_BYTES]

@@ -54,7 +54,7 @@ class ClientExchange(Protocol):
     """The client's side of one login."""
 
     mechanism: str
-    # As in `ServerExchange`, and also for `first`.
+    # Whether `first` and `respond` must run in a worker thread.
     blocks: bool
     is_complete: bool
 

@@ -24,7 +24,7 @@ from millstream.broker.security.login import LoginFailed
 
 URL = "sasl.oauthbearer.token.endpoint.url"
 TIMEOUT_S = 10.0
-# Tokens have a few kilobytes.
+# The size limit for the answer with a token. Tokens have a few kilobytes.
 ANSWER_BYTES_MAX = 64 * 1024
 # A token is replaced after this part of its time.
 RENEWED_AFTER = 0.8
@@ -33,7 +33,7 @@ _EXTENSION = "extension_"
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """They could send the secret elsewhere."""
+    """Refuses HTTP redirects, which could send the client secret elsewhere."""
 
     def redirect_request(self, *arguments: Any) -> None:
         return None
@@ -43,7 +43,7 @@ class TokenSource:
     """Returns a valid token. Several threads may log in at the same time."""
 
     def __init__(self, url: str, options: Mapping[str, str]) -> None:
-        """`options` are those of the JAAS string. Raises ConfigError."""
+        """Check the settings of the source. `options` are those of the JAAS string. Raises ConfigError."""
         scheme = urlsplit(url).scheme
         if scheme not in ("https", "http", "file"):
             raise ConfigError(f"{URL} must begin with https:// or file://", key=URL)
@@ -58,7 +58,7 @@ class TokenSource:
         self._token, self._renewed_at_s = "", 0.0
 
     def token(self) -> str:
-        """Blocks. Raises LoginFailed."""
+        """A valid token, which is fetched if necessary. Blocks. Raises LoginFailed."""
         with self._lock:
             if time.monotonic() >= self._renewed_at_s:
                 try:
@@ -113,6 +113,9 @@ class OAuthClient:
         return f"n,,\x01auth=Bearer {self._source.token()}\x01{extensions}\x01".encode()
 
     def respond(self, token: bytes) -> bytes:
-        """The server answers a valid token with nothing. Otherwise it explains the failure after the byte 1."""
+        """Answer the server's message.
+
+        The server accepts a token with an empty message. The client confirms any other message with the byte 1, and the
+        server then explains the failure."""
         self.is_complete = not token
         return b"\x01" if token else b""

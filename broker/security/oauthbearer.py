@@ -22,8 +22,8 @@ from millstream.broker.security.login import LoginFailed
 if TYPE_CHECKING:
     from jwt import PyJWK
 
-# Only signatures with a private key. With HMAC, the public key would be the secret.
-# By the types of keys, and the curves of elliptic ones.
+# The accepted signature algorithms, by the type of the key, or by the curve of an elliptic key. All of them sign with a
+# private key. With HMAC, the public key would be the secret.
 _ALGORITHMS_OF = {
     "RSA": ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     "P-256": ("ES256",),
@@ -63,7 +63,8 @@ class OAuthServer:
         self.session_ms_max = 0
         self.uses_token = False
         self._identify = identify
-        # Not the exception: it would keep everything in memory that its traceback refers to.
+        # Why the login failed. This is not the exception, which would keep everything in memory that its traceback
+        # refers to.
         self._failure = ""
 
     def respond(self, token: bytes) -> bytes:
@@ -111,7 +112,7 @@ class TokenKeys:
     def __init__(self, rules: TokenRules, on_unknown_key: Callable[[], None] = lambda: None) -> None:
         self._rules = rules
         self._on_unknown_key = on_unknown_key
-        # By the algorithms that they can verify.
+        # The keys, by the algorithms that they can verify.
         self._keys: Mapping[str, Sequence[PyJWK]] = {}
 
     def load(self, document: bytes) -> None:
@@ -128,7 +129,7 @@ class TokenKeys:
         self._keys = keys
 
     def identify(self, token: str) -> Identity:
-        """Raises LoginFailed."""
+        """Check a token, and return the user that it names. Raises LoginFailed."""
         import jwt
 
         rules = self._rules
@@ -154,7 +155,7 @@ class TokenKeys:
         return Identity(user, min(int((claims["exp"] - time.time()) * 1000), VALID_MS_MAX))
 
     def _verified_claims(self, token: str) -> dict[str, Any]:
-        """Raises LoginFailed or PyJWTError."""
+        """The claims of a token, after its signature was verified. Raises LoginFailed or PyJWTError."""
         import jwt
 
         header = jwt.get_unverified_header(token)

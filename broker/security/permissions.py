@@ -45,7 +45,7 @@ class Operation(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Permission:
-    """A request needs it for each resource of this type that it uses.
+    """An operation on a type of resource. A request needs it for each resource of this type that it uses.
 
     `or_on_cluster`: this operation on the cluster is sufficient, too."""
 

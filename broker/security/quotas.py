@@ -33,7 +33,7 @@ DEFAULT = ""
 SAMPLES = 11
 SAMPLE_MS = 1000
 WINDOW_S = SAMPLES - 1
-# Only a client that exceeds its quota hundreds of times would wait longer.
+# The longest throttle time. Only a client that exceeds its quota hundreds of times would wait longer.
 THROTTLE_MS_MAX = 3_600_000
 
 
@@ -104,7 +104,7 @@ class RateMeter:
         self._total = 0.0
 
     def record(self, amount: float, now_ms: int) -> None:
-        """A negative amount takes back what was recorded at the same time."""
+        """Add usage. A negative amount takes back what was recorded at the same time."""
         self._forget_old(now_ms)
         start_ms = now_ms
         if self._samples:

@@ -36,7 +36,8 @@ CLIENT_ITERATIONS_MAX = 100_000
 # Longer messages are refused, because reading them blocks the event loop. Names and nonces are much shorter.
 MESSAGE_BYTES_MAX = 8192
 _TOKEN_EXTENSION = "tokenauth=true"
-# As Kafka's tools do it. All salts have this length, so that it does not show whether the user exists.
+# The length of a salt, as in Kafka's tools. All salts have this length, so that it does not show whether the user
+# exists.
 SALT_BYTES = 26
 SALTED_PASSWORDS_MAX = 16
 # Credentials of tokens that are kept. Deriving one takes a few milliseconds.
@@ -54,7 +55,7 @@ class ScramCredential:
 
 
 def salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -> bytes:
-    """Takes milliseconds by design."""
+    """Derive the salted password with PBKDF2. This takes milliseconds by design."""
     return hashlib.pbkdf2_hmac(_HASHES[mechanism], password.encode(), salt, iterations)
 
 
@@ -265,7 +266,7 @@ def _xor(one: bytes, other: bytes) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class DelegationToken:
-    """`owner`, `requester` and `renewers` are principals, such as `User:alice`."""
+    """A delegation token. `owner`, `requester` and `renewers` are principals, such as `User:alice`."""
 
     token_id: str
     owner: str
@@ -292,7 +293,7 @@ class TokenLogins:
         self._credentials: dict[tuple[str, str], ScramCredential] = {}
 
     def find(self, mechanism: str, token_id: str) -> TokenLogin | None:
-        """None if there is no such token, or if it has expired."""
+        """The login of a delegation token. None if there is no such token, or if it has expired."""
         token, now_ms = self._tokens().get(token_id), self._now_ms()
         if token is None or token.expires_ms <= now_ms:
             return None

@@ -17,7 +17,7 @@ CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE---
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 # A value of ssl.cipher.suites that also accepts certificates with SHA-1 and short keys.
 WEAK_CERTIFICATES = "DEFAULT@SECLEVEL=0"
-# By OpenSSL's reason for refusing a certificate.
+# What is too weak, by OpenSSL's reason for refusing a certificate.
 _TOO_WEAK = {
     "CA_MD_TOO_WEAK": "the certificate's signature (SHA-1 or MD5)",
     "CA_KEY_TOO_SMALL": "the key of the certificate authority",
@@ -82,7 +82,7 @@ def check_renewal(former: bytes, certificate: bytes, settings: SecuritySettings)
 
 
 def client_context(settings: SecuritySettings) -> ssl.SSLContext:
-    """Raises ConfigError if a file cannot be read."""
+    """The TLS context for outgoing connections. Raises ConfigError if a file cannot be read."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _set_versions(context, settings)
     context.check_hostname = bool(settings.ssl_endpoint_identification_algorithm)
@@ -112,7 +112,9 @@ def openssl_name(suite: str) -> str:
 
 
 def _load_certificate(context: ssl.SSLContext, settings: SecuritySettings) -> str:
-    """Returns the certificates as PEM, the own one first. Empty if none is configured."""
+    """Load the key and its certificates into `context`.
+
+    Returns the certificates as PEM, the own one first. Empty if none is configured."""
     store = read_key_store(settings)
     if store is None:
         return ""
@@ -148,7 +150,7 @@ def _missing(store: KeyStore) -> str:
 
 
 def read_key_store(settings: SecuritySettings) -> KeyStore | None:
-    """None if none is configured. Raises ConfigError if the file cannot be read."""
+    """The configured key store, or None if there is none. Raises ConfigError if the file cannot be read."""
     key, chain = settings.ssl_keystore_key, settings.ssl_keystore_certificate_chain
     location = settings.ssl_keystore_location
     if key and chain:
@@ -217,7 +219,9 @@ def _private_file(content: bytes) -> Iterator[str]:
 
 @dataclass(frozen=True, slots=True)
 class UsedCertificate:
-    """`is_presented`: the node shows it to others, which refuse an invalid one. `location` names the store."""
+    """A certificate in the stores of a listener, and when it is valid.
+
+    `is_presented`: the node shows it to others, which refuse an invalid one. `location` names the store."""
 
     subject: str
     location: str
