@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 from fractions import Fraction
 
-# By the first letter of a name. `m` is a minute.
+# Milliseconds in each unit of time, by the first letter of its name. `m` is a minute.
 _MILLISECONDS: Mapping[str, int] = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _MILLISECOND = re.compile(r"ms|millis(?:econds?)?")
 _DURATION = re.compile(r"s(?:ec(?:ond)?s?)?|m(?:in(?:ute)?s?)?|h(?:(?:ou)?rs?)?|d(?:ays?)?|w(?:eeks?)?")

@@ -93,12 +93,11 @@ class BrokerConfig(
     ReplicationSettings,
     NodeSettings,
 ):
-    """All settings as attributes.
+    """The settings of one broker, each as an attribute.
 
     `layers` holds the configured text by source. `warnings` are messages for the operator.
     `listeners` are the client listeners. `controller_listeners` are those named in controller.listener.names.
-    `security_protocols`: by listener name.
-    """
+    `security_protocols`: by listener name."""
 
     layers: Layers = field(repr=False)
     warnings: tuple[str, ...]
@@ -282,7 +281,7 @@ def _resolve_directories(values: dict[str, Any]) -> None:
     directories = values["log_dirs"]
     for directory in directories:
         if directory[0] in "\"'~$" or not directory.isprintable():
-            # Otherwise a new directory would get this name, and the data in the intended one would be missing.
+            # Refuse it, because a new directory would get this name, and the data in the intended one would be missing.
             raise ConfigError(
                 f"log.dirs: {directory} is not a path: write it without quotation marks, ~, $ and backslashes",
                 key="log.dirs",
@@ -304,7 +303,7 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
         # As in Kafka, a controller listener that the protocol map does not name uses PLAINTEXT.
         protocols.setdefault(name, "PLAINTEXT")
     if values["processes"] != "1":
-        # The other processes use the next ones, see `broker.processes.plan`.
+        # This process uses the first listener of each name. The others use the later ones, see `broker.processes.plan`.
         for attribute in ("listeners", "advertised_listeners"):
             values[attribute] = first_of_each_name(values[attribute] or ())
     every = parse_listeners("listeners", values["listeners"], protocols)

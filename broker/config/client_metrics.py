@@ -39,14 +39,14 @@ SUBSCRIPTION_DEFINITIONS = definitions_of(SubscriptionSettings)
 
 
 def subscription_definition(name: str) -> Definition:
-    """Raises ConfigError for an unknown name."""
+    """The definition of a subscription's setting. Raises ConfigError for an unknown name."""
     if name not in SUBSCRIPTION_DEFINITIONS:
         raise unknown_name(name, SUBSCRIPTION_DEFINITIONS, "setting of a client metrics subscription")
     return SUBSCRIPTION_DEFINITIONS[name]
 
 
 def check_subscription_changes(changes: Changes) -> Changes:
-    """Raises KafkaError with the error code that Kafka returns."""
+    """Validate changes to a subscription. Raises KafkaError with the error code that Kafka returns."""
     for name, text in changes.items():
         if text is None:
             continue

@@ -19,7 +19,8 @@ from millstream.broker.config.topic_configs import (
 )
 from millstream.protocol.config_numbers import ConfigSource, ConfigType
 
-# As in Kafka. Tools take a listed rate for a throttle that is still in force.
+# Settings that are only described if they are set, as in Kafka. Tools take a listed rate for a throttle that is still
+# in force.
 _LISTED_ONLY_IF_SET = frozenset(
     {
         "leader.replication.throttled.rate",
@@ -88,7 +89,7 @@ def describe_broker(config: BrokerConfig) -> list[DescribedConfig]:
 
 
 def _definition_of(name: str) -> Definition:
-    """A setting without a definition counts as a secret, as in Kafka."""
+    """The definition of a broker setting. A setting without a definition counts as a secret, as in Kafka."""
     with suppress(ConfigError, KeyError):
         return listener_definition(name) if name.startswith(LISTENER_PREFIX) else DESCRIBED_DEFINITIONS[name]
     return Definition(name=name, type=ConfigType.PASSWORD, default=None, doc="Has no effect.")

@@ -178,19 +178,19 @@ class _WithoutEffect:
 
 GROUP_DEFINITIONS: Mapping[str, Definition] = definitions_of(GroupConfig)
 ACCEPTED_GROUP_DEFINITIONS: Mapping[str, Definition] = {**GROUP_DEFINITIONS, **definitions_of(_WithoutEffect)}
-# As in Kafka, they are only described for a group that has set them.
+# Settings that are only described for a group that has set them, as in Kafka.
 _HIDDEN = {*definitions_of(_WithoutEffect), "streams.task.offset.interval.ms", "streams.acceptable.recovery.lag"}
 
 
 def group_definition(name: str) -> Definition:
-    """Raises ConfigError for an unknown name."""
+    """The definition of a group setting. Raises ConfigError for an unknown name."""
     if name not in ACCEPTED_GROUP_DEFINITIONS:
         raise unknown_name(name, ACCEPTED_GROUP_DEFINITIONS, "group setting")
     return ACCEPTED_GROUP_DEFINITIONS[name]
 
 
 def check_group_changes(broker: BrokerConfig, existing: Mapping[str, str], changes: Changes) -> Changes:
-    """Raises KafkaError(INVALID_CONFIG)."""
+    """Validate changes to the settings of a group. Raises KafkaError(INVALID_CONFIG)."""
     try:
         for name, text in changes.items():
             if text is not None:
@@ -219,7 +219,7 @@ def _check_value(broker: BrokerConfig, definition: Definition, text: str) -> Non
 
 
 def _check_session_timeouts(config: GroupConfig) -> None:
-    """Members must send heartbeats more often than their session expires."""
+    """Check that members send heartbeats more often than their session expires."""
     for name in GROUP_DEFINITIONS:
         interval_name = name.replace(".session.timeout.", ".heartbeat.interval.")
         if interval_name == name:

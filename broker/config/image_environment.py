@@ -86,7 +86,10 @@ def cluster_id_of(environ: Mapping[str, str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ImageSettings:
-    """`settings`: by Kafka's name. `scram_users`: passwords of users that the new cluster should have, by name."""
+    """What the variables of an image configure.
+
+    `settings` are by Kafka's name. `scram_users` has the passwords of the users that the new cluster should have, by
+    name."""
 
     settings: dict[str, str] = field(default_factory=dict, repr=False)
     scram_users: dict[str, str] = field(default_factory=dict, repr=False)

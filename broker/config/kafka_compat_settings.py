@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, by_name
 from millstream.protocol.config_numbers import ConfigType
 
-# Tools set it together with the other throttles.
+# The throttle for moves between data directories. Tools set it together with the other throttles.
 DIRECTORY_RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
 
 MEANINGLESS_PREFIXES = (
@@ -133,7 +133,7 @@ MEANINGLESS = frozenset(
 
 WITHOUT_EFFECT_PREFIXES: Mapping[str, str] = {
     "transaction.two.phase.commit.": "two-phase commit",
-    # Without the settings that a broker has. Callers look for those first.
+    # The prefix does not cover settings that this broker has: callers look for those first.
     "errors.deadletterqueue.": "a dead letter queue for all groups",
     "quota.window.": "quotas with other windows",
     "alter.log.dirs.replication.quota.": "moving replicas between data directories",
@@ -208,7 +208,8 @@ UNSUPPORTED: Mapping[str, Unsupported] = {
 }
 
 
-# Compose files for Kafka 2 often contain these. A broker that ignored them would advertise a wrong address.
+# Removed settings, each with its replacement. Compose files for Kafka 2 often contain them. A broker that ignored them
+# would advertise a wrong address.
 REPLACED: Mapping[str, str] = {
     "advertised.host.name": "advertised.listeners",
     "advertised.port": "advertised.listeners",

@@ -185,7 +185,7 @@ def check_logins(security: ListenerSecurity) -> None:
 
 
 def warn_of_ignored_settings(texts: Mapping[str, str], listeners: Sequence[Listener]) -> list[str]:
-    """Settings that Kafka, too, only reads with the prefix of a listener."""
+    """Warnings for settings that have no effect without the prefix of a listener, as in Kafka."""
     warnings = []
     if texts.get(JAAS_CONFIG):
         warnings.append(
@@ -204,7 +204,7 @@ def warn_of_ignored_settings(texts: Mapping[str, str], listeners: Sequence[Liste
 
 
 def warn_of_repeated_options(security: ListenerSecurity) -> list[str]:
-    """For example two passwords for one user."""
+    """Warnings for JAAS options with several values, such as two passwords for one user."""
     return [
         f"{LISTENER_PREFIX}{security.name.lower()}.{mechanism.lower()}.{JAAS_CONFIG} has several values for "
         f"{', '.join(module.repeated)}: the last one is used"
@@ -214,7 +214,7 @@ def warn_of_repeated_options(security: ListenerSecurity) -> list[str]:
 
 
 def warn_of_unverified_tokens(security: ListenerSecurity) -> list[str]:
-    """Kafka 4.4 does not start without audience and issuer."""
+    """Warnings for OAUTHBEARER without an expected audience or issuer. Kafka 4.4 does not start without them."""
     settings = security.settings
     if not security.uses_sasl or "OAUTHBEARER" not in settings.sasl_enabled_mechanisms:
         return []

@@ -92,7 +92,9 @@ def name_of(entry: str) -> str:
 
 
 def first_of_each_name(entries: Sequence[str]) -> tuple[str, ...]:
-    """A listener can be named once for each process of the machine. The first entry is that of the first process."""
+    """The first entry of each listener name.
+
+    A listener can be named once for each process of the machine. The first entry is that of the first process."""
     first: dict[str, str] = {}
     for entry in entries:
         first.setdefault(name_of(entry), entry)

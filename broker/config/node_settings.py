@@ -21,11 +21,11 @@ from millstream.broker.config.listener_security import clients_need_login, is_lo
 from millstream.broker.config.listeners import Listener
 from millstream.protocol.config_numbers import ConfigType
 
-# Each process connects to all others, and has a copy of the metadata.
+# The most processes on one machine. Each process connects to all others, and has a copy of the metadata.
 PROCESSES_MAX = 16
 # Process i has the node id of process 0, plus i times this.
 NODE_ID_STEP = 1000
-# In the data directory, and in its backup: those of all processes but the first.
+# The subdirectory with the data of all processes but the first, in the data directory and in its backup.
 PROCESSES_DIRECTORY = "processes"
 # The listener between the processes of a single machine. Clients do not use it.
 BETWEEN_PROCESSES = "PROCESSES"

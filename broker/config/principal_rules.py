@@ -17,7 +17,7 @@ _REFERENCE = re.compile(r"\\(.)|\$(\d)(\d*)", re.DOTALL)
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """`pattern` is None for DEFAULT."""
+    """One rule of ssl.principal.mapping.rules. `pattern` is None for DEFAULT."""
 
     pattern: re.Pattern[str] | None
     replacement: str = ""
@@ -70,7 +70,9 @@ def expand(replacement: str, match: re.Match[str]) -> str:
 
 
 def _expand(reference: re.Match[str], match: re.Match[str]) -> str:
-    """Further digits belong to the number while there is such a group, otherwise they are text."""
+    """The text for one reference such as `$1`, or for one escaped character.
+
+    Further digits belong to the number while there is such a group, otherwise they are text."""
     escaped, digit, more = reference.groups()
     if escaped is not None:
         return str(escaped)
@@ -91,7 +93,7 @@ _PARAMETER = re.compile(r"\$(\d+)")
 
 @dataclass(frozen=True, slots=True)
 class _KerberosRule:
-    """`components` is 0 for DEFAULT."""
+    """One rule of sasl.kerberos.principal.to.local.rules. `components` is 0 for DEFAULT."""
 
     components: int = 0
     format: str = ""
@@ -102,7 +104,9 @@ class _KerberosRule:
     case: str = ""
 
     def apply(self, parts: Sequence[str], default_realm: str) -> str | None:
-        """`parts`: the realm, and then the components of the name."""
+        """The user name, or None if the rule does not apply.
+
+        `parts`: the realm, and then the components of the name."""
         if not self.components:
             return parts[1] if parts[0] == default_realm else None
         if self.components != len(parts) - 1:

@@ -20,7 +20,7 @@ from millstream.broker.config.text_files import TextFileError, read_latin_1_file
 _BLANKS = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _ESCAPE = re.compile(r"\\(u.{0,4}|.?)", re.DOTALL)
-# Also a line break and the next line's indent: the value continues.
+# An escape in an environment variable. A line break with the next line's indent is one, too: the value continues.
 _VARIABLE_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|[\\tnrf=:#! ]|\r?\n[ \t\f]*)")
 
 
@@ -99,7 +99,7 @@ def unescape_variable(value: str) -> str:
 
 
 def _unescape(text: str) -> str:
-    """Raises ValueError."""
+    """Replace the escapes in `text`. Raises ValueError."""
     return _ESCAPE.sub(_unescaped, text) if "\\" in text else text
 
 

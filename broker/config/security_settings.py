@@ -206,7 +206,7 @@ class AuthorizationSettings:
 
 
 def check_authorizer(class_name: str) -> None:
-    """Raises ConfigError for every other class. Classes are never loaded by their name."""
+    """Raises ConfigError for any authorizer but StandardAuthorizer. Classes are never loaded by their name."""
     if class_name not in ("", STANDARD_AUTHORIZER):
         raise ConfigError(
             f"authorizer.class.name={class_name} is refused: the only authorizer is {STANDARD_AUTHORIZER}",
@@ -215,7 +215,7 @@ def check_authorizer(class_name: str) -> None:
 
 
 def parse_super_users(text: str) -> frozenset[str]:
-    """Raises ConfigError if one of them is not a principal."""
+    """The principals in `super.users`. Raises ConfigError if one of them is not a principal."""
     principals = frozenset(part for item in text.split(";") if (part := item.strip()))
     for principal in principals:
         if not all(principal.partition(":")):

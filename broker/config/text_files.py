@@ -15,7 +15,8 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-# Far more than a configuration needs. It keeps a wrong path, such as that of a log file, out of the memory.
+# The size limit of a file, far more than a configuration needs. It keeps a wrong path, such as that of a log file, out
+# of the memory.
 FILE_BYTES_MAX = 16 * 1024 * 1024
 
 _MARKS = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
@@ -26,7 +27,7 @@ class TextFileError(ValueError):
 
 
 def read_text_file(path: str) -> str:
-    """Raises OSError or TextFileError."""
+    """The text of a file in UTF-8 or UTF-16. Raises OSError or TextFileError."""
     return decode_text(_read(path))
 
 
@@ -40,7 +41,7 @@ def read_latin_1_file(path: str) -> str:
 
 
 def decode_text(data: bytes) -> str:
-    """Raises TextFileError."""
+    """Decode UTF-8, or the encoding that a byte order mark names. Raises TextFileError."""
     encoding, mark = marked_encoding(data)
     try:
         return data[len(mark) :].decode(encoding)

@@ -14,7 +14,7 @@ from millstream.broker.config.definition import LONG_MAX, ConfigError, UpdateMod
 
 STORE_PREFIX = "rsm.config."
 STORE_URL = f"{STORE_PREFIX}url"
-# As local.retention.ms or local.retention.bytes: the same limit as retention.ms or retention.bytes.
+# This value of local.retention.ms or local.retention.bytes means the same limit as retention.ms or retention.bytes.
 AS_TOTAL = -2
 
 _CLUSTER_WIDE = UpdateMode.CLUSTER_WIDE
@@ -112,8 +112,10 @@ def check_tiering(values: Mapping[str, Any], settings: Mapping[str, str]) -> Non
 
 
 def check_tiered_topic(topic: Mapping[str, Any], existing: Mapping[str, str], *, is_available: bool) -> None:
-    """Kafka's rules. `topic` has the effective values of all topic settings, `existing` the present text of those that
-    the topic has now. Raises ConfigError."""
+    """Check the tiered storage settings of a topic by Kafka's rules. Raises ConfigError.
+
+    `topic` has the effective values of all topic settings, `existing` the present text of those that the topic has now.
+    """
     key = "remote.storage.enable"
     if not topic[key]:
         if existing.get(key, "").strip().lower() == "true" and not topic["remote.log.delete.on.disable"]:
