@@ -55,7 +55,7 @@ class Services:
     groups: GroupCoordinator
     transactions: TransactionCoordinator
     transaction_verifier: TransactionVerifier
-    # Their packages are imported at the first call.
+    # These two functions import their packages at the first call.
     share_coordinator: Callable[[], ShareCoordinator]
     share_partitions: Callable[[], SharePartitionManager]
     # None until the first member of a share group reads from this node.
@@ -87,9 +87,9 @@ class Services:
     tiering: Tiering | None = None
     # How this node logs in to the inter-broker listeners of its cluster.
     security_between_brokers: Callable[[], ClientSecurity] = ClientSecurity
-    # Without an authorizer, it decides which senders are other nodes.
+    # Decides which senders are other nodes if there is no authorizer.
     node_users: NodeUsers | None = None
-    # None on a controller.
+    # Decides which senders of Raft messages are the controllers. None on a controller.
     controller_senders: ControllerSenders | None = None
     state: NodeState = field(default_factory=NodeState)
     # How many batches of producers were refused, by error code.

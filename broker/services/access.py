@@ -78,7 +78,7 @@ def check(services: Services, context: RequestContext, permission: Permission, n
 
 
 def require(services: Services, context: RequestContext, permission: Permission, name: str = CLUSTER_NAME) -> None:
-    """Raises KafkaError if the sender may not do this. If it leaves the handler, the whole request gets the error."""
+    """Raises KafkaError if the sender may not do this. If the handler does not catch it, the whole request fails."""
     code = check(services, context, permission, name)
     if code is not ErrorCode.NONE:
         resource = permission.resource.name.lower().replace("_", " ")

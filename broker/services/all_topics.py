@@ -15,7 +15,7 @@ from millstream.broker.metadata import MetadataImage
 
 # Answers about fewer partitions take a few milliseconds at most, and are not kept.
 PARTITIONS_MIN = 500
-# Clients differ in their listener, their version and their permissions.
+# How many answers are kept. Clients differ in their listener, their version and their permissions.
 ANSWERS_MAX = 8
 
 
@@ -35,7 +35,9 @@ class AllTopics:
     async def answer(
         self, slices: Slices, key: Callable[[], Hashable], make: Callable[[], Steps[EncodedTopics]]
     ) -> EncodedTopics:
-        """`key` returns everything that the answer depends on, which `make` reads in its first step."""
+        """The kept answer, or a new one from `make`.
+
+        `key` returns everything that the answer depends on, which `make` reads in its first step."""
         found = self._answers.get(key())
         if found is None:
             async with self._making:

@@ -25,7 +25,7 @@ logger = logging.getLogger(__name__)
 
 
 async def call(handle: Handle, services: Services, context: RequestContext, request: Any) -> Any:
-    """Returns the response. It may be a `Deferred`, as described at `network.Api`."""
+    """Call a handler and return its response, which may be a `Deferred`, as described at `network.Api`."""
     result = handle(services, context, request)
     if isinstance(result, GeneratorType):
         return await services.slices.run(result)
@@ -33,7 +33,7 @@ async def call(handle: Handle, services: Services, context: RequestContext, requ
 
 
 async def answer(api: Api, services: Services, context: RequestContext, request: Any) -> Any:
-    """As `call`. If the handler raises a KafkaError, the response has it, as that of the dispatcher does."""
+    """Like `call`, but a KafkaError of the handler becomes an error response, as in the dispatcher."""
     try:
         return await call(api.handle, services, context, request)
     except KafkaError as error:

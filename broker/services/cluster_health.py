@@ -37,7 +37,7 @@ from millstream.protocol.messages.quorum import (
     DescribeQuorumResponse,
 )
 
-# For the active controller, and for each broker. Longer than an election.
+# How long to wait for the answer of the active controller, and of each broker. Longer than an election.
 ANSWER_TIMEOUT_MS = 3_000
 CLIENT_ID = "health"
 
@@ -56,7 +56,9 @@ def visible_to(services: Services, context: RequestContext, findings: list[Findi
 
 
 async def findings_of_cluster(services: Services, context: RequestContext | None, slices: Slices) -> list[Finding]:
-    """From the metadata of this node, and from the active controller. `context` is None for the node itself."""
+    """The findings from the metadata of this node and from the active controller.
+
+    `context` is None if the node itself asks."""
     quorum = await read_quorum(services)
     rules = PartitionRules(
         min_isr_by_topic(services, services.metadata.image),
@@ -101,7 +103,7 @@ def min_isr_by_topic(services: Services, image: MetadataImage) -> Callable[[str]
 
 
 async def _findings_of_nodes(services: Services) -> list[Finding]:
-    """Of this node, and of all others that are in contact with the controller."""
+    """The findings of this node, and of all others that are in contact with the controller."""
     asking = [_ask(services, node_id) for node_id in other_nodes(services)]
     own, *answers = await asyncio.gather(services.health.findings(), *asking)
     return [*own, *[finding for answer in answers for finding in answer]]
@@ -129,5 +131,5 @@ async def _ask(services: Services, node_id: int) -> list[Finding]:
                 node_id,
             )
         ]
-    # Nodes of an earlier version do not know this.
+    # Nodes of an earlier version send no findings.
     return findings_in(response.unknown_tagged_fields) or []

@@ -43,20 +43,21 @@ from millstream.broker.services.access import require
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# No resource has more, including loggers.
+# The most settings of one resource that a request may change. No resource has more, including loggers.
 SETTINGS_PER_RESOURCE_MAX = 5000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kind:
-    """The functions get the settings in force on this broker, and those that are set for the resource.
+    """One kind of resource that has settings, and the functions that describe and check them.
 
-    `definition_of` raises ConfigError for an unknown setting. `check` returns the changes to store, or raises
-    KafkaError. Both are None if the cluster does not store the settings."""
+    The functions get the settings in force on this broker, and those that are set for the resource. `definition_of`
+    raises ConfigError for an unknown setting. `check` returns the changes to store, or raises KafkaError. Both are None
+    if the cluster does not store the settings."""
 
     # What its name is called in errors. Empty if no name means all resources of this kind.
     identifier: str
-    # Whose permissions decide about the settings.
+    # The type of ACL resource whose permissions decide about the settings.
     owner: AclResource
     names: Callable[[MetadataImage], Iterable[str]]
     describe: Callable[[BrokerConfig, Mapping[str, str]], Sequence[DescribedConfig]]
@@ -69,11 +70,11 @@ def _nodes(image: MetadataImage) -> list[str]:
 
 
 def _with_settings(kind: ResourceType) -> Callable[[MetadataImage], list[str]]:
-    """For resources that exist while they have settings."""
+    """A function that lists the resources of a kind that only exist while they have settings."""
     return lambda image: sorted(name for each, name in image.configs if each == kind)
 
 
-# In the order of ListConfigResources.
+# The kinds by resource type, in the order of ListConfigResources.
 KINDS: Mapping[int, Kind] = {
     ResourceType.TOPIC: Kind(
         identifier="topic name",
@@ -123,8 +124,10 @@ def describe_resource(services: Services, resource_type: int, name: str) -> Sequ
 
 
 def find_kind(services: Services, context: RequestContext, operation: Operation, resource_type: int, name: str) -> Kind:
-    """Raises KafkaError if the sender may not do this with the settings of the resource, if the resource does not
-    exist, or if another node has to do it."""
+    """The kind of the resource that a request names.
+
+    Raises KafkaError if the sender may not do this with the settings of the resource, if the resource does not exist,
+    or if another node has to do it."""
     kind = KINDS.get(resource_type)
     if kind is None or kind.owner is AclResource.CLUSTER:
         require(services, context, Permission(AclResource.CLUSTER, operation))
@@ -183,7 +186,7 @@ async def alter_each(
     proposed: list[tuple[Answer, asyncio.Future[None]]] = []
 
     def alter(resource: Resource) -> asyncio.Future[None] | None:
-        """Returns a future if there is something to commit."""
+        """Change the settings of one resource. Returns a future if there is something to commit."""
         resource_type, name = resource.resource_type, resource.resource_name
         if len(resource.configs) > SETTINGS_PER_RESOURCE_MAX:
             problem = f"a request may change at most {SETTINGS_PER_RESOURCE_MAX} settings of a resource"

@@ -23,9 +23,9 @@ LATEST = -1
 EARLIEST = -2
 CONSUMER = -1
 LIST_OFFSETS_VERSION = 7
-# A larger response would take too long to decode.
+# The most partitions in one ListOffsets request. A larger response would take too long to decode.
 PARTITIONS_PER_REQUEST = 1_000
-# A scrape of the metrics usually has to end within 10 s.
+# How long to wait for another broker. A scrape of the metrics usually has to end within 10 s.
 TIMEOUT_MS = 2_000
 
 TopicPartition = tuple[str, int]

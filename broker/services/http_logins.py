@@ -38,7 +38,9 @@ FAILURE_DELAY_S = 0.5
 
 
 class HttpLogins:
-    """`client_id` is the client id of all sessions, and the name of this server in the log."""
+    """Checks the user and password of HTTP requests.
+
+    `client_id` is the client id of all sessions, and the name of this server in the log."""
 
     def __init__(self, services: Services, client_id: str, *, is_needed: bool) -> None:
         self._services = services
@@ -51,7 +53,9 @@ class HttpLogins:
         self._warnings = LimitedWarnings(logger, services.clock)
 
     async def session(self, request: HttpRequest) -> Session:
-        """Raises HttpError if a login is needed, and the request has no valid user and password."""
+        """The session of the user who sent the request.
+
+        Raises HttpError if a login is needed, and the request has no valid user and password."""
         if not self._is_needed:
             return Session("", request.client_host, self._client_id)
         user, password = _credentials(request.headers.get("authorization", ""))
@@ -104,7 +108,7 @@ def _matching_key(credentials: Mapping[str, ScramCredential | None], password: s
 
 
 def _credentials(header: str) -> tuple[str, str]:
-    """Empty if the header is missing or malformed."""
+    """The user and password in an Authorization header. Empty if the header is missing or malformed."""
     scheme, _, encoded = header.partition(" ")
     if scheme.lower() != "basic":
         return "", ""

@@ -1,4 +1,4 @@
-"""What is wrong with the copies of mirrors, from the metadata alone. Imported only if there are copies."""
+"""What is wrong with mirrored topics, from the metadata alone. Imported only if there are such topics."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from millstream.broker.metadata import MetadataImage, MirrorState
 
 
 def mirror_findings(image: MetadataImage, may_name: Callable[[str], bool]) -> Iterator[Finding]:
-    """One finding for each mirror with copies that have failed."""
+    """One finding for each mirror with mirrored partitions that have failed."""
     failed: dict[str, list[tuple[str, int]]] = {}
     for copy in image.mirror_topics.values():
         topic = image.topics_by_id.get(copy.topic_id)

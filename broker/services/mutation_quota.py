@@ -21,7 +21,9 @@ class Mutations:
     """The changes of one request. `throttle_time_ms` is for its response."""
 
     def __init__(self, services: Services, context: RequestContext, *, strict_since: int = 0) -> None:
-        """Requests of versions before `strict_since` have no such error: their changes are made, then throttled."""
+        """Versions before `strict_since` do not know THROTTLING_QUOTA_EXCEEDED.
+
+        Their changes are made, and the client is throttled afterwards."""
         self._quotas = services.quotas
         self._session = context.session
         self._is_controller = services.controller.is_active

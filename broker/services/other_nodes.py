@@ -13,7 +13,7 @@ R = TypeVar("R", bound=Response)
 
 
 def other_nodes(services: Services) -> list[int]:
-    """Those that are in contact with the controller."""
+    """The ids of the other brokers that are in contact with the controller."""
     brokers = services.metadata.image.brokers.items()
     return [node_id for node_id, broker in brokers if not broker.fenced and node_id != services.node_id]
 
@@ -28,7 +28,9 @@ async def ask_node(
     version: int,
     timeout_ms: int,
 ) -> R | None:
-    """None if the node does not answer in time. That includes the time to connect."""
+    """Send one request to a node, and return its response.
+
+    Returns None if the node does not answer in time. That includes the time to connect."""
     peer = services.connect(node_id, client_id)
     try:
         async with asyncio.timeout(timeout_ms / 1000):

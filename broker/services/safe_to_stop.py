@@ -24,7 +24,7 @@ from millstream.protocol.errors import KafkaError
 
 
 async def why_not_safe_to_stop(services: Services) -> str:
-    """Empty if the node may stop."""
+    """Why this node must not stop now. Empty if the node may stop."""
     if reason := services.state.why_not_serving():
         return reason
     try:

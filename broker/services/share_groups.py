@@ -29,14 +29,14 @@ def refusal(services: Services) -> KafkaError | None:
 
 
 def share_groups(services: Services) -> ShareGroups:
-    """Raises KafkaError while share groups are switched off."""
+    """The coordinator of share groups. Raises KafkaError while share groups are switched off."""
     if refused := refusal(services):
         raise refused
     return services.groups.share
 
 
 def share_partitions(services: Services) -> SharePartitionManager:
-    """Raises KafkaError while share groups are switched off."""
+    """The share partitions of this node. Raises KafkaError while share groups are switched off."""
     if refused := refusal(services):
         raise refused
     return services.share_partitions()
