@@ -30,9 +30,10 @@ PAUSE = "share.delivery.pause"
 
 @dataclass(frozen=True, slots=True)
 class PartitionRules:
-    """`min_isr_of` returns min.insync.replicas of a topic, and `may_name` whether the reader may know its name.
+    """What the checks of partitions need besides the metadata.
 
-    `may_name_group`: the same for groups."""
+    `min_isr_of` returns min.insync.replicas of a topic, and `may_name` whether the reader may know its name.
+    `may_name_group` returns whether the reader may know the name of a group."""
 
     min_isr_of: Callable[[str], int]
     may_name: Callable[[str], bool] = lambda topic: True
@@ -48,7 +49,9 @@ class _Group:
 
 
 class _Problem(NamedTuple):
-    """Partitions with the same problem are one finding. Those without a leader wait for one of the `awaited` replicas.
+    """What is wrong with a partition. Partitions with the same problem are one finding.
+
+    Those without a leader wait for one of the `awaited` replicas.
 
     `has_others`: a replica without all records runs. It could be elected, and the rest would be lost.
     `stopped_others`: the nodes of such replicas if none of them runs.
@@ -77,7 +80,7 @@ _OF_PARTITIONS_WITH_LEADER = {
 
 
 def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: PartitionRules) -> Steps[list[Finding]]:
-    """`quorum` is None if no controller answers."""
+    """The findings about controllers, nodes and partitions. `quorum` is None if no controller answers."""
     found: dict[_Problem, _Group] = {}
     assigned: set[int] = set()
     unreadable = frozenset() if quorum is None else quorum.unreadable
@@ -127,7 +130,7 @@ def _paused_groups(image: MetadataImage, rules: PartitionRules) -> Iterator[Find
 
 
 def _resume(group: str) -> str:
-    """After `--`, a name is no option."""
+    """The command that resumes a group. `--` keeps a name that begins with `-` from being read as an option."""
     return shlex.join(["millstream", "groups", "resume", *(["--"] if group.startswith("-") else []), group])
 
 
@@ -184,7 +187,7 @@ def _of_partitions(problem: _Problem, group: _Group) -> Finding:
 
 
 def _unreadable(problem: _Problem, names: tuple[str, ...], count: int) -> Finding:
-    """An unclean election would fail."""
+    """The finding for partitions that no running node can read. An unclean election would fail for them."""
     nodes = " and ".join(map(str, problem.damaged))
     start = f"Start node {' or '.join(map(str, problem.stopped_others))}, or stop" if problem.stopped_others else "Stop"
     return Finding(
@@ -205,7 +208,7 @@ def _is_running(image: MetadataImage, node_id: int) -> bool:
 
 
 def _argument(name: str) -> str:
-    """orders-0 -> orders:0"""
+    """A partition as a command-line argument: orders-0 -> orders:0."""
     topic, _, partition = name.rpartition("-")
     return f"{topic}:{partition}"
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem
 
-# The largest request of a usual client must fit.
+# With less free space, a disk counts as full. The largest request of a usual client must fit.
 FULL_BYTES = 1024 * 1024
 # Below both limits, a disk is nearly full. The second one is for large disks.
 NEARLY_FULL_SHARE = 0.1
@@ -31,7 +31,9 @@ _TRIED_BYTES = 64 * 1024
 
 @dataclass(frozen=True, slots=True)
 class DiskState:
-    """`refusal`: why writes fail, if not for lack of space. `hangs`: the disk does not answer."""
+    """The result of one check of the disk.
+
+    `refusal`: why writes fail, if not for lack of space. `hangs`: the disk does not answer."""
 
     free_bytes: int = FULL_BYTES
     size_bytes: int = 0
@@ -48,7 +50,7 @@ class DiskState:
 
 
 def nearly_full_bytes(size_bytes: int) -> int:
-    """With less free space, a disk of this size is nearly full."""
+    """The free space below which a disk of this size is nearly full."""
     return min(int(NEARLY_FULL_SHARE * size_bytes), NEARLY_FULL_BYTES)
 
 
@@ -68,7 +70,7 @@ class Disk:
         self._answer_timeout_s = answer_timeout_s
         self._monotonic_ms = monotonic_ms
         self._has_failed = False
-        # None while no commit is running.
+        # When the running commit began. None while no commit is running.
         self._commit_began_ms: int | None = None
         self._check: asyncio.Future[DiskState] | None = None
 
@@ -77,7 +79,7 @@ class Disk:
         self._has_failed = True
 
     def watched(self, commit: Callable[[], int]) -> Callable[[], int]:
-        """`commit` of the journal, so that a call which does not return is noticed."""
+        """Wrap the journal's `commit`, so that a call which does not return is noticed."""
 
         def run() -> int:
             self._commit_began_ms = self._monotonic_ms()
@@ -98,7 +100,7 @@ class Disk:
         return self._check.result() if self._check.done() else DiskState(hangs=True)
 
     def _measure(self) -> DiskState:
-        """Runs in a thread, because some disks take long to answer."""
+        """Check the disk. Runs in a thread, because some disks take long to answer."""
         if self._reserve is not None and self._reserve.is_in_use:
             self._reserve.restore()
             if self._reserve.is_in_use:

@@ -23,14 +23,16 @@ NAMED_MAX = 5
 
 
 class Severity(StrEnum):
-    """`CRITICAL`: some requests of clients fail. `WARNING`: they may fail soon, or after one more failure."""
+    """How urgent a finding is.
+
+    `CRITICAL`: some requests of clients fail. `WARNING`: they may fail soon, or after one more failure."""
 
     CRITICAL = "critical"
     WARNING = "warning"
 
 
 class Kind(StrEnum):
-    """Alerts and programs use these names, so they never change."""
+    """The kind of a finding. Alerts and programs use these names, so they never change."""
 
     NO_CONTROLLER = "no_controller"
     CONTROLLER_BEHIND = "controller_behind"
@@ -58,7 +60,9 @@ class Kind(StrEnum):
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """`problem` and `advice` stay the same while the state lasts, so that they can be labels of a metric.
+    """One thing that needs the attention of an operator.
+
+    `problem` and `advice` stay the same while the state lasts, so that they can be labels of a metric.
 
     `node_id` is the only node that needs attention, or NO_NODE. `partitions` are named like `orders-0`. `count` also
     includes those that the reader may not see. `command` does what the end of `advice` announces. `details` is
@@ -104,7 +108,7 @@ def naming_only(finding: Finding, may_name: Callable[[str], bool]) -> Finding:
 
 
 def worst_first(findings: Iterable[Finding]) -> list[Finding]:
-    """The same finding of several nodes appears once."""
+    """Sort findings, the critical ones first. The same finding of several nodes appears once."""
     return sorted(dict.fromkeys(findings), key=lambda finding: finding.severity != Severity.CRITICAL)
 
 

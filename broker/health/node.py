@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# With one of these, the node refuses the writes of clients.
+# With a finding of one of these kinds, the node refuses the writes of clients.
 REFUSES_WRITES = frozenset({Kind.STORAGE_FAILED, Kind.DISK_FULL, Kind.DISK_HANGS})
 # Certificates that expire within this time are a warning. It is enough to get a new one from another department.
 CERTIFICATE_WARNING_MS = 30 * 24 * 3600 * 1000
@@ -50,8 +50,10 @@ class NodeState:
 
 
 class NodeHealth:
-    """`offline_count` returns how many partitions of the node could not be opened, and `of_replicas` the findings of
-    the others."""
+    """Finds what is wrong with this node.
+
+    `offline_count` returns how many partitions of the node could not be opened, and `of_replicas` the findings of the
+    others."""
 
     def __init__(
         self,

@@ -8,7 +8,9 @@ from millstream.broker.health.findings import Finding, Kind, Severity
 
 
 def expired_lock_findings(node_id: int, partitions: Iterable[str]) -> Iterator[Finding]:
-    """Locks have expired in `partitions`. No group is named, because the reader may not be allowed to see it."""
+    """A warning if locks have expired in `partitions`.
+
+    No group is named, because the reader may not be allowed to see it."""
     if names := tuple(sorted(set(partitions))):
         yield Finding(
             Kind.SHARE_LOCKS_EXPIRED,

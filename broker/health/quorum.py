@@ -32,7 +32,9 @@ _PARTITION = struct.Struct(">16si")
 
 @dataclass(frozen=True, slots=True)
 class QuorumState:
-    """As the active controller sees it. `available` voters answer, and have all entries or nearly all.
+    """The controller quorum as the active controller sees it.
+
+    `available` voters answer, and have all entries or nearly all.
 
     `unreadable`: topic id and number of partitions without a leader that no running node could open.
     `second_processes`: node id and address of processes that cannot join, because another one has the same id."""
@@ -58,7 +60,7 @@ class QuorumState:
 
 
 def quorum_state(described: DescribeQuorumResponsePartitionData) -> QuorumState:
-    """From the answer of the active controller, of this or another Kafka-compatible cluster."""
+    """Read the state from the answer of the active controller, of this or another Kafka-compatible cluster."""
     voters = described.current_voters
     newest_ms = max([voter.last_fetch_timestamp for voter in voters], default=-1)
     available = [

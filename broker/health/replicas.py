@@ -13,7 +13,9 @@ LISTED_MAX = 100
 
 
 def damage_findings(node_id: int, problems: Mapping[Partition, str]) -> Iterator[Finding]:
-    """`problems` has the damaged replicas, each with the reason why it is not repaired, or "" before the first try."""
+    """The findings about damaged replicas.
+
+    `problems` has the damaged replicas, each with the reason why it is not repaired, or "" before the first try."""
     offsets = {partition: f"offsets {damaged_offsets(partition)}" for partition in problems}
     if repairing := {partition: offsets[partition] for partition, problem in problems.items() if not problem}:
         yield _finding(
@@ -37,7 +39,9 @@ def damage_findings(node_id: int, problems: Mapping[Partition, str]) -> Iterator
 
 
 def stalled_findings(node_id: int, stalled: Mapping[int, Mapping[Partition, str]]) -> Iterator[Finding]:
-    """`stalled` has the followers that make no progress, by their leader, with the reason."""
+    """One finding for each leader from which replicas of this node make no progress.
+
+    `stalled` has the followers that make no progress, by their leader, with the reason."""
     for leader_id, reasons in sorted(stalled.items()):
         yield _finding(
             Kind.REPLICAS_STALLED,
