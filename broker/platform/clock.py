@@ -21,9 +21,10 @@ class Clock(Protocol):
         ...
 
 
-# A virtual machine that was paused, or a wrong time zone, is no reason to wait.
+# A jump of the wall clock up to this size is trusted at once. A virtual machine that was paused, or a wrong time zone,
+# is no reason to wait.
 JUMP_MS_MAX = 24 * 3600 * 1000
-# Long enough for a person to notice the mistake.
+# A larger jump is trusted after this time, which is long enough for a person to notice the mistake.
 CONFIRMED_AFTER_MS = 24 * 3600 * 1000
 
 
@@ -34,7 +35,7 @@ class ExpiryClock:
     `uptime_ms` also counts while the machine sleeps."""
 
     def __init__(self, clock: Clock, uptime_ms: Callable[[], int]) -> None:
-        # Requests read them, so they are those of `clock`, without another call.
+        # Requests call these two, so they are the methods of `clock` itself. That saves a call.
         self.now_ms = clock.now_ms
         self.monotonic_ms = clock.monotonic_ms
         self._read_uptime_ms = uptime_ms

@@ -29,7 +29,7 @@ def new_follower(new_worker: Callable[[str], Worker], name: str) -> Worker:
 
 
 class FollowingThread(WorkerThread):
-    """Linux only."""
+    """A worker thread that moves to the core of the thread that wakes it. Linux only."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name)
@@ -55,8 +55,10 @@ class FollowingThread(WorkerThread):
 
 
 def run_on_any_core() -> None:
-    """For a new thread. It would stay on the core of the thread that has started it, if that is bound to one: a
-    `FollowingThread`, or an event loop with its own core (cores.py)."""
+    """Let the calling thread run on any core. Call it in a new thread.
+
+    A new thread would stay on the core of the thread that has started it, if that is bound to one: a `FollowingThread`,
+    or an event loop with its own core (cores.py)."""
     _run_on(0, _ALL_CORES)
 
 

@@ -15,7 +15,7 @@ from pathlib import Path, PurePosixPath
 
 
 def usable_cores(root: Path = Path("/")) -> int:
-    """At least 1. `root` has the directories `proc` and `sys`."""
+    """How many cores this process may use, at least 1. `root` has the directories `proc` and `sys`."""
     available = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
     return max(1, min([available, *_quotas(root)]))
 

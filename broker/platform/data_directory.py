@@ -30,7 +30,7 @@ class DirectoryLock:
     Nothing on the disk changes before `claim`. Until then, only a directory that was used before can be locked."""
 
     def __init__(self, directory: str) -> None:
-        """Raises DirectoryInUse."""
+        """Lock the directory if it was used before. Raises DirectoryInUse."""
         self._directory = directory
         _require_writable(directory)
         self._fd = self._lock() if os.path.exists(os.path.join(directory, LOCK_FILE)) else None
@@ -84,7 +84,9 @@ class DirectoryLock:
 
 
 def create_private(directory: str) -> None:
-    """Otherwise, everybody on this machine could read records and delegation tokens. An existing directory is kept."""
+    """Create a directory that only the current user can access. An existing directory is kept.
+
+    Otherwise, everybody on this machine could read records and delegation tokens."""
     os.makedirs(directory, mode=0o700, exist_ok=True)
 
 

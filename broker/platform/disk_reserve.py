@@ -20,15 +20,15 @@ logger = logging.getLogger(__name__)
 
 RESERVE_FILE = ".reserve"
 RESERVE_BYTES_MAX = 8 * 1024 * 1024
-# On a small disk, the reserve takes one of so many parts.
+# On a small disk, the reserve takes 1/DISK_PARTS of the space.
 DISK_PARTS = 24
-# A start or a change of the metadata gets one of so many parts of the reserve. The last one is only for a start.
+# A start or a change of the metadata gets 1/RESERVE_PARTS of the reserve. The last part is only for a start.
 RESERVE_PARTS = 4
 PART_BYTES_MIN = 512 * 1024
 
 
 class DiskReserve:
-    """`is_in_use`: the disk is full. Any thread may call the methods."""
+    """The reserve of a data directory. `is_in_use` means that the disk is full. Any thread may call the methods."""
 
     def __init__(self, directory: str, bytes_max: int = RESERVE_BYTES_MAX) -> None:
         self._directory = directory
@@ -53,8 +53,10 @@ class DiskReserve:
             return 0
 
     def release_for_start(self) -> None:
-        """Call `restore` after the replay of the journal. Until then, no records are refused, and no space is taken
-        back: the replay may remove records and write them again."""
+        """Make room for the start of the node.
+
+        Call `restore` after the replay of the journal. Until then, no records are refused, and no space is taken back:
+        the replay may remove records and write them again."""
         with self._lock:
             self._release(keep_bytes=0)
 
@@ -87,7 +89,9 @@ class DiskReserve:
             self._set_in_use(not has_room)
 
     def require_room(self) -> None:
-        """Call it before records are written while `is_in_use`. Raises OSError if the disk is still full."""
+        """Try to restore the reserve. Raises OSError if the disk is still full.
+
+        Call it before records are written while `is_in_use`."""
         self.restore()
         if self.is_in_use:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

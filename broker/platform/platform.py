@@ -20,7 +20,7 @@ KERNELS_BOOT_ID = "/proc/sys/kernel/random/boot_id"
 
 
 def read_boot_id() -> str:
-    """Empty on systems other than Linux."""
+    """The random id of the running kernel. Empty on systems other than Linux."""
     try:
         with open(KERNELS_BOOT_ID, encoding="ascii") as file:
             return file.read().strip()
@@ -37,7 +37,7 @@ class Worker(Protocol):
         ...
 
     def start(self, work: Callable[[], bool]) -> None:
-        """`work` returns False to end the worker."""
+        """Start the worker. `work` returns False to end the worker."""
         ...
 
     def stop(self) -> None:
@@ -86,12 +86,13 @@ class Lock(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Platform:
-    """`rng` generates ids that must not be predictable. `lock_directory` raises DirectoryInUse,
-    and changes nothing on the disk before `Lock.claim`.
+    """The filesystem, clocks, random numbers and threads of a node.
+
+    `rng` generates ids that must not be predictable. `lock_directory` raises DirectoryInUse, and changes nothing on the
+    disk before `Lock.claim`.
 
     `working_ms` is a monotonic clock that measures how long a callback has been running. It is separate from `clock`,
-    because a simulated clock does not advance during a callback.
-    """
+    because a simulated clock does not advance during a callback."""
 
     filesystem: Filesystem = field(default_factory=OsFilesystem)
     clock: Clock = field(default_factory=SystemClock)
@@ -102,7 +103,7 @@ class Platform:
     working_ms: Callable[[], int] = SystemClock().monotonic_ms
     # A random id of the running kernel. Empty if the system has none.
     read_boot_id: Callable[[], str] = read_boot_id
-    # See `DiskReserve`. 0 if `filesystem` is not that of the operating system.
+    # The largest size of the `DiskReserve`. 0 if `filesystem` is not that of the operating system.
     reserve_bytes_max: int = RESERVE_BYTES_MAX
     # Opens the object store at a URL, with options (`broker.tiering`). None for those that obstore supports.
     open_object_store: Callable[[str, Mapping[str, str]], Any] | None = None

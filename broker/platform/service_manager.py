@@ -34,12 +34,12 @@ class ServiceManager:
         address = environment.get("NOTIFY_SOCKET", "")
         # The first character of an abstract address is a null byte, which an environment variable cannot have.
         self._address = "\0" + address[1:] if address.startswith("@") else address
-        # 0 if nobody waits for signs of life.
+        # `watchdog_s` is 0 if the service manager does not wait for signs of life.
         is_watched = environment.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
         self.watchdog_s = int(environment.get("WATCHDOG_USEC", "0")) / 1_000_000 if is_watched else 0.0
 
     def notify(self, *states: str, status: str = "") -> None:
-        """`status` is the line that `systemctl status` shows."""
+        """Send states to the service manager. `status` is the line that `systemctl status` shows."""
         if not self._address:
             return
         lines = [*states, f"STATUS={status}"] if status else states

@@ -66,7 +66,7 @@ class TrialFile:
         changes.writes = [(start, written[: size - start]) for start, written in changes.writes if start < size]
 
     def datasync(self) -> None:
-        """Nothing is written."""
+        """Does nothing, because nothing is written to the disk."""
 
     def descriptor(self) -> int | None:
         return None
@@ -82,7 +82,7 @@ class TrialFilesystem:
 
     def __init__(self, disk: Filesystem) -> None:
         self._disk = disk
-        # By path. None for a file that was removed.
+        # The changes by path. None for a file that was removed.
         self._changed: dict[str, _Changes | None] = {}
         self._new_directories: set[str] = set()
 
@@ -121,7 +121,7 @@ class TrialFilesystem:
         return self._disk.modified_ms(path)
 
     def set_modified_ms(self, path: str, modified_ms: int) -> None:
-        """No trial depends on times."""
+        """Does nothing: no trial depends on modification times."""
 
     def make_directory(self, path: str) -> None:
         self._new_directories.add(path)
@@ -140,7 +140,7 @@ class TrialFilesystem:
         self._changed[target], self._changed[source] = self._changed[source], None
 
     def sync_directory(self, path: str) -> None:
-        """Nothing is written."""
+        """Does nothing, because nothing is written to the disk."""
 
     def free_bytes(self, path: str) -> int:
         return self._disk.free_bytes(path)
