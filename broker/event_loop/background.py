@@ -19,7 +19,7 @@ SWITCH_INTERVAL_S = 0.0001
 # How many new objects start the garbage collector while such a thread works.
 COLLECTION_THRESHOLD = 1_000_000
 
-# Beyond this, a number with a fraction would overflow at some time.
+# How often a pause is doubled at most. Without a limit, the float would overflow at some time.
 DOUBLINGS_MAX = 30
 
 
@@ -146,7 +146,7 @@ class ShortPauses:
         self.end()
 
     def begin(self) -> None:
-        """For work that has no `with` block. Each call needs an `end`."""
+        """Begin short pauses for work that has no `with` block. Each call needs an `end`."""
         self.thread_started()
         if not self._active:
             self._usual_thresholds = gc.get_threshold()
@@ -160,7 +160,9 @@ class ShortPauses:
         self.thread_ended()
 
     def thread_started(self) -> None:
-        """For a thread that computes for hours. Garbage is collected as usual. Each call needs a `thread_ended`."""
+        """Switch threads more often, for a thread that computes for hours.
+
+        Garbage is collected as usual. Each call needs a `thread_ended`."""
         if not self._threads:
             self._usual_interval_s = sys.getswitchinterval()
             sys.setswitchinterval(SWITCH_INTERVAL_S)
