@@ -48,7 +48,7 @@ class FaultControl:
         self._server = HttpServer(self._serve)
 
     def apis(self, apis: Mapping[int, Api]) -> Mapping[int, Api]:
-        """The same APIs with faults."""
+        """`apis` with handlers that apply the fault rules."""
         return self._faults.apis(apis)
 
     async def start(self, port: int) -> None:

@@ -184,7 +184,7 @@ async def _refuse(rule: FaultRule, serve: Serve, api: Api, services: Any, contex
 
 
 def _report_refused_batches(services: Any, request: Any) -> None:
-    """A partition learns of these as of those that it refuses itself."""
+    """Report each batch that a rule refused to its partition's log, as if the partition had refused it."""
     for topic in request.topic_data:
         for data in topic.partition_data:
             partitions = services.partitions
@@ -206,7 +206,9 @@ def _list_of_answers(response: Any) -> str | None:
 
 
 def _with_topic_errors(response: MetadataResponse, rule: FaultRule) -> MetadataResponse:
-    """The brokers stay in the response, as in Kafka's errors for topics."""
+    """Set the rule's error in the matching topics of a Metadata response.
+
+    The brokers stay in the response, as in Kafka's errors for topics."""
     for topic in response.topics:
         if rule.topic in (None, topic.name):
             topic.error_code = rule.error_code

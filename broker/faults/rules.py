@@ -23,7 +23,7 @@ from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 
 RULES_MAX = 1000
-# In the directory `test.control.directory`.
+# The subdirectory of `test.control.directory` that has the rules.
 RULES_DIRECTORY = "rules"
 
 
@@ -140,7 +140,7 @@ class FaultRules:
             return rule_id
 
     def remove(self, rule_id: str) -> bool:
-        """Returns False if there is no such rule."""
+        """Remove a rule. Returns False if there is no such rule."""
         try:
             os.unlink(self._path(rule_id, "json"))
         except FileNotFoundError:
