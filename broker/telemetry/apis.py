@@ -37,7 +37,7 @@ from millstream.protocol.messages.telemetry import (
 )
 from millstream.protocol.records import Compression, decompress
 
-# In Kafka's order of preference.
+# The codecs that clients may use, in Kafka's order of preference.
 COMPRESSION_TYPES = (Compression.ZSTD, Compression.LZ4, Compression.GZIP, Compression.SNAPPY)
 UNPACKED_BYTES_MAX = 16 * 1024 * 1024
 _FIELD_1, _FIELD_2 = b"\x0a", b"\x12"
@@ -100,7 +100,9 @@ class ClientTelemetry:
 
 
 def _unpack(metrics: bytes, codec: Compression, attributes: list[tuple[str, str]]) -> bytes:
-    """Raises KafkaError INVALID_RECORD, as Kafka does if its receiver fails."""
+    """Decompress the metrics of a client, and add `attributes` to them.
+
+    Raises KafkaError INVALID_RECORD, as Kafka does if its receiver fails."""
     try:
         return with_attributes(decompress(codec, metrics, decompressed_bytes_max=UNPACKED_BYTES_MAX), attributes)
     except (KafkaError, ValueError) as error:

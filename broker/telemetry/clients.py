@@ -20,7 +20,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.telemetry import PushTelemetryRequest
 from millstream.protocol.records import Compression
 
-# The node forgets the client that was silent for the longest time. It may then send metrics too early once.
+# Above this many clients, the node forgets the client that was silent for the longest time. It may then send metrics
+# too early once.
 CLIENTS_MAX = 16_384
 # These ids have a meaning of their own in Kafka.
 RESERVED_IDS = (bytes(16), bytes(15) + b"\x01")
@@ -55,7 +56,9 @@ class TelemetryClients:
         self._version += 1
 
     def subscription(self, instance_id: bytes, session: Session) -> tuple[bytes, Wanted]:
-        """Returns the client's id, which is new if the client has none yet. Raises KafkaError."""
+        """Returns the client's id and what it has to send.
+
+        The id is new if the client has none yet. Raises KafkaError."""
         if instance_id in RESERVED_IDS:
             instance_id = self._new_id()
         client, now_ms = self._client(instance_id, session), self._now_ms()

@@ -22,7 +22,7 @@ from millstream.broker.platform.clock import Clock
 logger = logging.getLogger(__name__)
 
 WAITING_BYTES_MAX = 32 * 1024 * 1024
-# The node waits for a request in progress when it stops.
+# The time limit of one request. The node waits for a request in progress when it stops.
 TIMEOUT_S = 3.0
 # Metrics are dropped when the collector has not accepted them for this time.
 RETRY_S_MAX = 300.0
@@ -30,7 +30,7 @@ RETRY_S_MAX = 300.0
 FIRST_WAIT_S, WAIT_S_MAX = 0.1, 30.0
 PATH = "/v1/metrics"
 
-# The OTLP specification: after these, the same request may succeed later.
+# HTTP statuses after which the same request may succeed later, according to the OTLP specification.
 _BUSY = frozenset({429, 502, 503, 504})
 # The first bytes of HTTP/2, by which a gRPC server begins each connection: the type of the frame is SETTINGS.
 _SETTINGS_FRAME = (b"\0", b"\x04")
@@ -60,7 +60,7 @@ class Collector:
         self._sender = Drainer("client-metrics", self._send, loop=loop)
 
     def add(self, metrics: bytes) -> bool:
-        """Returns False if too many metrics are waiting already."""
+        """Queue metrics for the collector. Returns False if too many metrics are waiting already."""
         if self._waiting_bytes + len(metrics) > WAITING_BYTES_MAX:
             return False
         self._waiting.append(metrics)
@@ -82,7 +82,9 @@ class Collector:
                 self._waiting_bytes -= len(metrics)
 
     async def _deliver(self, metrics: bytes) -> None:
-        """Raises _Refused if the collector does not accept the metrics in time."""
+        """Send metrics, and repeat them while the collector is busy.
+
+        Raises _Refused if the collector does not accept the metrics in time."""
         deadline, wait_s = self._loop.time() + RETRY_S_MAX, FIRST_WAIT_S
         while True:
             try:
@@ -110,7 +112,7 @@ class Collector:
             )
 
     def _post(self, metrics: bytes) -> None:
-        """Raises _Busy or _Refused."""
+        """Send metrics in one HTTP request. Raises _Busy or _Refused."""
         request = urllib.request.Request(self._url, metrics, {"Content-Type": "application/x-protobuf"})
         try:
             with urllib.request.urlopen(request, timeout=TIMEOUT_S):
@@ -134,7 +136,7 @@ def _is_grpc(error: BadStatusLine) -> bool:
 
 
 def _seconds_of(retry_after: str | None) -> float | None:
-    """The header has a number of seconds or a date. Returns None if it has neither."""
+    """The wait in a Retry-After header, which has a number of seconds or a date. None if it has neither."""
     if retry_after is None:
         return None
     if retry_after.strip().isdecimal():

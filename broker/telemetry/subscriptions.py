@@ -18,7 +18,9 @@ ALL_METRICS = "*"
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """`metrics` are prefixes of names. `interval_ms` is the time between two pushes."""
+    """A subscription to the metrics of matching clients.
+
+    `metrics` are prefixes of names. `interval_ms` is the time between two pushes."""
 
     metrics: tuple[str, ...]
     interval_ms: int
