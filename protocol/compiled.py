@@ -66,7 +66,7 @@ IS_COMPILED = bool(_BUILD)
 
 
 class CompiledFinder:
-    """An entry of `sys.meta_path`."""
+    """Imports the compiled build of a module in place of its source. An entry of `sys.meta_path`."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:

@@ -115,7 +115,7 @@ _NAMESPACE = {
 def _compile_encoder(
     cls: type[Message], version: int, *, in_slices: bool = False, codes: Mapping[int, int] | None = None
 ) -> object:
-    """`codes` are error codes, each with the one to write in its place."""
+    """Generate the encoder of a message class. `codes` are error codes, each with the one to write in its place."""
     schema = cls.__schema__
     schema.require_version(version)
     src = FunctionSource(_NAMESPACE)

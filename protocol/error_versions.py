@@ -16,7 +16,7 @@ from millstream.protocol.errors import ErrorCode
 
 
 class Newer(NamedTuple):
-    """`code` exists since the version `since`. Older versions get `substitute`."""
+    """An error code that an API has only since the version `since`. Older versions get `substitute`."""
 
     code: ErrorCode
     since: int
@@ -24,12 +24,12 @@ class Newer(NamedTuple):
 
 
 def _storage_error(since: int) -> Newer:
-    """KIP-112"""
+    """The error code for a failed disk (KIP-112)."""
     return Newer(ErrorCode.KAFKA_STORAGE_ERROR, since, ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
 
 def _leader_epochs(since: int) -> tuple[Newer, Newer]:
-    """KIP-320"""
+    """The error codes for an older or newer leader epoch (KIP-320)."""
     return (
         Newer(ErrorCode.FENCED_LEADER_EPOCH, since, ErrorCode.NOT_LEADER_OR_FOLLOWER),
         Newer(ErrorCode.UNKNOWN_LEADER_EPOCH, since, ErrorCode.NOT_LEADER_OR_FOLLOWER),
@@ -37,27 +37,27 @@ def _leader_epochs(since: int) -> tuple[Newer, Newer]:
 
 
 def _fenced_instance(since: int) -> Newer:
-    """KIP-345"""
+    """The error code for a replaced static member (KIP-345)."""
     return Newer(ErrorCode.FENCED_INSTANCE_ID, since, ErrorCode.UNKNOWN_MEMBER_ID)
 
 
 def _topic_id(since: int) -> Newer:
-    """KIP-516"""
+    """The error code for an unknown topic id (KIP-516)."""
     return Newer(ErrorCode.UNKNOWN_TOPIC_ID, since, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 def _fenced_producer(since: int) -> Newer:
-    """KIP-588"""
+    """The error code for a replaced producer (KIP-588)."""
     return Newer(ErrorCode.PRODUCER_FENCED, since, ErrorCode.INVALID_PRODUCER_EPOCH)
 
 
 def _quota(since: int) -> Newer:
-    """KIP-599"""
+    """The error code for an exceeded quota of topic changes (KIP-599)."""
     return Newer(ErrorCode.THROTTLING_QUOTA_EXCEEDED, since, ErrorCode.REQUEST_TIMED_OUT)
 
 
 def _member_epochs(since: int) -> tuple[Newer, Newer]:
-    """KIP-848, KIP-1319"""
+    """The error codes that came with member epochs (KIP-848, KIP-1319)."""
     return (
         Newer(ErrorCode.STALE_MEMBER_EPOCH, since, ErrorCode.ILLEGAL_GENERATION),
         Newer(ErrorCode.GROUP_ID_NOT_FOUND, since, ErrorCode.ILLEGAL_GENERATION),
@@ -65,7 +65,7 @@ def _member_epochs(since: int) -> tuple[Newer, Newer]:
 
 
 def _abortable(since: int) -> Newer:
-    """KIP-890"""
+    """The error code for a transaction that must be aborted (KIP-890)."""
     return Newer(ErrorCode.TRANSACTION_ABORTABLE, since, ErrorCode.INVALID_TXN_STATE)
 
 
@@ -105,7 +105,7 @@ NEWER_CODES: Mapping[ApiKey | PrivateApiKey, tuple[Newer, ...]] = {
     ApiKey.ADD_OFFSETS_TO_TXN: (_fenced_producer(2), _abortable(4)),
     ApiKey.END_TXN: (_fenced_producer(2), _abortable(4)),
     ApiKey.TXN_OFFSET_COMMIT: (
-        # KAFKA-7296: older clients do not retry it, but fail.
+        # KAFKA-7296: older clients fail on this code instead of retrying.
         Newer(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, 2, ErrorCode.COORDINATOR_NOT_AVAILABLE),
         Newer(ErrorCode.ILLEGAL_GENERATION, 3, ErrorCode.INVALID_TXN_STATE),
         Newer(ErrorCode.UNKNOWN_MEMBER_ID, 3, ErrorCode.INVALID_TXN_STATE),

@@ -150,7 +150,7 @@ class ErrorCode(IntEnum):
 
     @classmethod
     def _missing_(cls, value: object) -> ErrorCode | None:
-        """Newer brokers may send other codes. Kafka's clients take them for this one, too."""
+        """An unknown code, which a newer broker may send, counts as UNKNOWN_SERVER_ERROR, as in Kafka's clients."""
         return cls.UNKNOWN_SERVER_ERROR if isinstance(value, int) else None
 
     @property

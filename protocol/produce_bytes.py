@@ -76,7 +76,7 @@ def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSp
         topic = data[at + 2 : end_of_name]
         at = end_of_name + 4
         spans: list[PartitionSpan] = []
-        # Hot: once per partition of every request.
+        # Hot path: once per partition of every request.
         for _ in range(partition_count):
             index, size = _unpack_partition(data, at)
             start = at + 8
@@ -108,7 +108,7 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
         if not 0 < partition_count <= PARTITIONS_MAX or at > end:
             return None
         spans: list[PartitionSpan] = []
-        # Hot, as above. Most small batches have a size of two bytes.
+        # Hot path, as above. Most small batches have a size of two bytes.
         for _ in range(partition_count):
             (index,) = _unpack_index(data, at)
             low, high = data[at + 4], data[at + 5]
@@ -150,7 +150,7 @@ def _is_zstd(data: bytes, start: int, end: int) -> bool:
 def read_one_batch(data: bytes, position: int, end: int, version: int) -> OneBatch | None:
     """Like `read_produce`, for a request with one partition. Returns None for all others.
 
-    From v9 on, it also returns None for records of 16,383 bytes or more. Hot."""
+    From v9 on, it also returns None for records of 16,383 bytes or more. Hot path."""
     try:
         if version >= _FLEXIBLE_SINCE:
             no_transactional_id, acks, timeout_ms, topic_count, name_size = _unpack_flexible_head(data, position)

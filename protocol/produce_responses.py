@@ -20,7 +20,8 @@ _COUNT = Struct(">i")
 AppendedNumbers = list[int]
 
 _SIZE_AND_CORRELATION_ID = Struct(">ii")
-# Clients usually repeat requests for the same topics and number of partitions.
+# How many layouts of responses are cached. Clients usually repeat requests for the same topics and number of
+# partitions.
 _LAYOUTS_MAX = 256
 
 
@@ -46,7 +47,7 @@ def produce_response(
 def one_batch_response(
     version: int, correlation_id: int, topic: bytes, index: int, base_offset: int, log_start_offset: int
 ) -> bytes:
-    """Like `produce_response`, for one partition without a log append time. Hot."""
+    """Like `produce_response`, for one partition without a log append time. Hot path."""
     pack, size, head, tail = _one_batch_layout(version, topic)
     if version < 5:
         return pack(size, correlation_id, head, index, base_offset, -1, tail)

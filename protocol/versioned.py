@@ -47,7 +47,7 @@ class RecordKeys(Generic[M]):
     """The keys of an internal topic's records: the record type, then the fields of version 0."""
 
     def __init__(self, classes: Mapping[int, type[M]]) -> None:
-        """`classes` by record type."""
+        """`classes` has the message class of each record type."""
         self.classes = classes
         self._types = {cls: record_type for record_type, cls in classes.items()}
 
@@ -55,7 +55,9 @@ class RecordKeys(Generic[M]):
         return encode_prefixed(self._types[type(key)], key, 0)
 
     def decode(self, data: bytes | memoryview) -> M | None:
-        """Returns None for an unknown type, which a newer Kafka may have written. Raises ProtocolError."""
+        """Decode a key.
+
+        Returns None for an unknown type, which a newer Kafka may have written. Raises ProtocolError."""
         cls = self.classes.get(read_prefix(data))
         return None if cls is None else decode_body(cls, 0, data)
 

@@ -59,7 +59,7 @@ class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(
     cluster_id: String = field(since=1, default="")
     # The active controller. -1 if the node knows none.
     leader_id: Int32 = field(since=2, default=-1)
-    # That of the process with which it registers as a broker.
+    # The id of the answering process, with which it registers as a broker.
     incarnation_id: Uuid = field(since=3)
 
 
@@ -71,7 +71,7 @@ class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2))
     port: Uint16 = 0
     # The node is configured as a voter but has no data from having been one.
     begins_as_voter: Boolean = field(since=1, default=False)
-    # As in RaftMessagesResponse. Zero if the node's version does not send it.
+    # The id of the asking process, as in RaftMessagesResponse. Zero if the node's version does not send it.
     incarnation_id: Uuid = field(since=2)
 
 
@@ -85,7 +85,7 @@ class ForwardRequest(Request, api=PrivateApiKey.FORWARD, versions=(0, 0)):
     principal: String = ""
     client_id: String = ""
     client_host: String = ""
-    # The request without its header.
+    # The forwarded request: its API key, its version, and its bytes without the header.
     api_key: Int16 = 0
     api_version: Int16 = 0
     request_data: Bytes = b""

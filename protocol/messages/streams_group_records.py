@@ -85,7 +85,9 @@ class StreamsGroupTargetAssignmentMemberValue(Message, versions=(0, 0), flexible
 
 
 class TaskIds(Struct):
-    """`assignment_epochs` are only in the current assignment of a member, and only for active tasks."""
+    """The tasks of one subtopology.
+
+    `assignment_epochs` are only in the current assignment of a member, and only for active tasks."""
 
     subtopology_id: String = ""
     partitions: Array[Int32] = field()

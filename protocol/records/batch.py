@@ -84,7 +84,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def compression(self) -> Compression:
-        """Raises INVALID_RECORD for an unknown codec."""
+        """The codec of the records. Raises INVALID_RECORD for an unknown codec."""
         return compression_of(self.attributes)
 
     @property
@@ -156,7 +156,7 @@ def iterate_checked_batches(buf: memoryview) -> Iterator[tuple[int, HeaderFields
 
     Raises CORRUPT_MESSAGE for a malformed batch or a wrong checksum.
 
-    Equivalent to `iterate_batches` with `verify_crc`, but without calls for each batch. Hot: followers call it for
+    Equivalent to `iterate_batches` with `verify_crc`, but without calls for each batch. Hot path: followers call it for
     all batches that they fetch.
     """
     position, end = 0, len(buf)

@@ -99,7 +99,7 @@ def filter_batch(header: BatchHeader, block: bytes, kept: list[Outline], delete_
 
 def encode_records(records: list[Record], base_offset: int, base_timestamp: int) -> bytes:
     """Encode the records of a batch without compression."""
-    # Hot: a batch of 1 MB may have 4,000 records. Varints are looked up, and all parts are joined once.
+    # Hot path: a batch of 1 MB may have 4,000 records. Varints are looked up, and all parts are joined once.
     parts: list[bytes] = []
     known = VARINTS_KNOWN
     varints = VARINTS

@@ -55,7 +55,7 @@ _ZSTD_DEFAULT_LEVEL = 3
 
 # The size of the reused output buffers. The system provides only the pages that are written to.
 REUSED_BYTES = 1024 * 1024
-# Their number is that of the threads that have decompressed at the same time.
+# The output buffers that are free. There are as many as threads have decompressed at the same time.
 _reused: list[memoryview] = []
 # A buffer that was too small is followed by one this many times as large.
 _GROWTH = 8
@@ -198,7 +198,7 @@ def _decompress_snappy(view: memoryview, output: memoryview) -> int:
 
 
 def _decompress_snappy_block(block: memoryview, output: memoryview, start: int) -> int:
-    """Write it to `output` from `start` on. Returns the end of the result."""
+    """Decompress one raw block into `output` from `start` on. Returns the end of the result."""
     try:
         end: int = start + cramjam.snappy.decompress_raw_len(block)
         if end > len(output):

@@ -84,7 +84,7 @@ def read_control_type(buf: Buffer, position: int, header: BatchHeader) -> Contro
 
 def read_end_transaction_marker(buf: Buffer, position: int, header: BatchHeader) -> EndTransactionMarker:
     """Decode the transaction marker at `position`. Raises INVALID_RECORD if the batch is malformed or no marker."""
-    # Hot: twice for each partition of a transaction. `_decode_marker` takes ten times as long.
+    # Hot path: twice for each partition of a transaction. `_decode_marker` takes ten times as long.
     if (
         header.batch_length == _USUAL_LENGTH
         and header.attributes & _CODEC_AND_CONTROL_BITS == CONTROL_BIT

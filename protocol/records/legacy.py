@@ -38,10 +38,9 @@ NO_TIMESTAMP = -1
 
 
 class MessageSet(NamedTuple):
-    """`compression` is the codec of the last wrapper.
+    """A decoded message set.
 
-    `is_log_append_time` is true if all messages have LogAppendTime.
-    """
+    `compression` is the codec of the last wrapper. `is_log_append_time` is true if all messages have LogAppendTime."""
 
     records: list[Record]
     compression: Compression
@@ -97,7 +96,7 @@ def _read_messages(data: bytes, messages_max: int) -> list[_Message]:
 
 
 def _read_message(data: bytes, position: int) -> tuple[_Message, int]:
-    """Returns (message, next position)."""
+    """Read the message at `position`. Returns it and the next position."""
     try:
         offset, size, crc, magic, attributes = _HEADER.unpack_from(data, position)
     except error:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Per record. An empty header takes two bytes, which compress to almost nothing, but as long to validate as any other.
+# The most headers in one record. An empty header takes two bytes, which compress to almost nothing. But it takes as
+# long to validate as any other.
 HEADERS_MAX = 100_000
-# Per message set of magic 0 or 1. Converting messages takes much more memory than their size.
+# The most messages in one message set of magic 0 or 1. Converting messages takes much more memory than their size.
 MESSAGES_MAX = 100_000
 # Brokers count producer ids from 0, and never reach this one. From here on, programs can choose their own.
 CHOSEN_PRODUCER_ID_MIN = 2**52
@@ -20,4 +21,6 @@ class BatchTooLarge(KafkaError):
 
 
 def let_other_threads_run() -> None:
-    """For long loops in compiled code. The interpreter passes its lock on when it begins a Python function."""
+    """Let other threads run during a long loop in compiled code.
+
+    The body is empty: the interpreter passes its lock on when it begins a Python function."""

@@ -41,7 +41,7 @@ def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
 
     The batch must have PLAIN_BATCH_BYTES_MIN to PLAIN_BATCH_BYTES_MAX bytes.
     """
-    # Hot: once per batch of almost every produce request.
+    # Hot path: once per batch of almost every produce request.
     (
         base_offset, length, magic, crc, attributes, last_offset_delta, base_timestamp, max_timestamp, producer_id,
         producer_epoch, sequence, count,

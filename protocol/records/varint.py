@@ -46,7 +46,7 @@ VARINTS: list[bytes] = [encode_varint(value) for value in range(VARINTS_KNOWN)]
 
 
 def read_varint(data: Buffer, position: int) -> tuple[int, int]:
-    """Returns (value, next position). Raises IndexError if the data ends inside the number."""
+    """Read a varint. Returns its value and the next position. Raises IndexError if the data ends inside the number."""
     zigzag = 0
     for index in range(_VARINT_BYTES_MAX):
         byte = data[position + index]

@@ -33,7 +33,7 @@ def walk_records(data: Buffer, start: int, end: int, count: int, headers_max: in
 
 
 def _walk(data: Buffer, at: int, end_of_batch: int, count: int, headers_max: int) -> tuple[int, int, int]:
-    # Hot: once per record. `at` never moves back, so one comparison at the end of a record covers all its fields.
+    # Hot path: once per record. `at` never moves back, so one comparison at the end of a record covers all its fields.
     low, high, null_keys = INT64_MAX, INT64_MIN, 0
     previous_timestamp = 0
     pause_at = at + _UNINTERRUPTED_BYTES
