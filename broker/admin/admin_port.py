@@ -63,8 +63,10 @@ PROBE_HEADERS = {"Connection": "close"}
 
 
 class AdminPort:
-    """`count_requests` is called for the first request of metrics, so that a node which is never scraped does no work
-    for them. `other_processes`: see `Node`."""
+    """The HTTP server for health checks, metrics and the console.
+
+    `count_requests` is called for the first request of metrics, so that a node which is never scraped does no work for
+    them. `other_processes`: see `Node`."""
 
     def __init__(
         self,

@@ -18,7 +18,8 @@ from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.metadata import RESOURCE_GROUP, MetadataImage
 from millstream.broker.services.end_offsets import TopicPartition
 
-# Of all groups together. One commit of each group for a topic with many partitions would make them millions.
+# Limit of the partitions without a committed offset, in all groups together. One commit of each group for a topic with
+# many partitions would make them millions.
 UNCOMMITTED_MAX = 200_000
 
 

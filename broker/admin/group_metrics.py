@@ -28,7 +28,7 @@ PARTITIONS_MAX = 100_000
 
 @dataclass(slots=True)
 class GroupLag:
-    """`records` and `seconds` lack partitions whose leader did not answer."""
+    """The measured lag of one group. `records` and `seconds` lack partitions whose leader did not answer."""
 
     offsets: GroupOffsets
     records: dict[TopicPartition, int] = field(default_factory=dict)
@@ -40,7 +40,9 @@ class GroupLag:
 def measure_lag(
     groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int], since: Mapping[Position, int]
 ) -> Steps[list[GroupLag]]:
-    """`since`: the time in milliseconds of the first record at each position. One partition in each step."""
+    """Compute the lag of groups in records and seconds.
+
+    `since`: the time in milliseconds of the first record at each position. One partition in each step."""
     now_ms = time.time() * 1000
     measured = []
     for group in groups:
@@ -124,7 +126,9 @@ def share_group_families(
 
 
 def _of_partitions(groups: Sequence[GroupLag]) -> Iterator[str]:
-    """These are the only metrics whose number grows with groups and partitions at the same time."""
+    """The metrics of each group in each partition.
+
+    They are the only ones whose number grows with groups and partitions at the same time."""
     count = sum(len(group.offsets.committed) + len(group.offsets.uncommitted) for group in groups)
     yield from single(
         "millstream_group_partitions_left_out",

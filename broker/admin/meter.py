@@ -38,7 +38,7 @@ class ApiCounts:
         # By error code. For Fetch, the errors of partitions.
         self.errors: Counter[int] = Counter()
         self.times = Timings()
-        # Call it before reading `of_version`.
+        # Brings `of_version` up to date. Call it before reading that.
         self.settle: Callable[[], None] = lambda: None
 
 
@@ -68,7 +68,7 @@ class NodeMeter:
         return measured
 
     def apis(self, apis: Mapping[int, Api]) -> dict[int, Api]:
-        """The same APIs, with counts."""
+        """The same APIs, with handlers that count their requests."""
         return {key: self._fetch(api) if key == ApiKey.FETCH else self._measured(api) for key, api in apis.items()}
 
     def _new_counts(self, name: str, api: Api) -> ApiCounts:
@@ -158,7 +158,7 @@ class MeasuredResponse(PendingResponse):
 
 
 class MeasuredFetch(MeasuredResponse):
-    """Also counts the bytes and errors of partitions. Hot."""
+    """Also counts the bytes and errors of partitions. Hot path."""
 
     __slots__ = ()
 
@@ -188,7 +188,10 @@ class MeasuredFetch(MeasuredResponse):
 
 
 def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
-    """Hot: called for almost every produce request. It therefore changes only one number, and counts them later."""
+    """Wrap `begin` so that it counts all requests, and measures some.
+
+    Hot path: the wrapper is called for almost every produce request. It therefore changes only one number, and counts
+    them later."""
     # `period - until_sample` requests are not in `of_version` yet.
     period = until_sample = 1
     last_version = 0

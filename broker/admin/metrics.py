@@ -155,7 +155,7 @@ class MetricsPage:
             )
 
     def _controller(self, image: MetadataImage, topics: _Topics) -> Iterator[str]:
-        """All values are 0, or missing, unless this node is the active controller."""
+        """The metrics of the controller. All values are 0, or missing, unless this node is the active controller."""
         is_active = self._services.quorum.is_leader
         brokers = list(image.brokers.values()) if is_active else []
         fenced = sum(broker.fenced for broker in brokers)

@@ -1,4 +1,6 @@
-"""Metrics of mirrors: how far the copies that this node leads are behind. Imported only if there are mirrors."""
+"""Metrics of mirrors: how far the mirrored topics that this node leads are behind.
+
+Imported only if there are mirrors."""
 
 from __future__ import annotations
 
@@ -12,7 +14,7 @@ from millstream.broker.services import Services
 
 
 async def read_mirrors(services: Services) -> list[MirrorStatus]:
-    """What this node knows."""
+    """The status of the mirrors, as far as this node knows it."""
     command = msgspec.json.encode(DescribeMirrors(of_node=True))
     return msgspec.json.decode(await services.mirrors(command), type=list[MirrorStatus])
 

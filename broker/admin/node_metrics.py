@@ -175,7 +175,9 @@ def process_families(data_directory: str) -> Iterator[str]:
 
 
 def _disk_traffic() -> Iterator[str]:
-    """Nothing on systems that do not count it, or that do not let this user read it."""
+    """Metrics of the bytes that this process has read and written.
+
+    There are none on systems that do not count it, or that do not let this user read it."""
     try:
         with open("/proc/self/io", encoding="ascii") as file:
             counts = dict(line.strip().split(": ") for line in file)

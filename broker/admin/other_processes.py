@@ -25,13 +25,15 @@ _OF_THE_DISK = ("millstream_disk_", 'millstream_problems{kind="disk_')
 
 
 class OtherProcesses:
-    """`admin_ports`: by the number of the process. -1 while it does not serve clients."""
+    """A client for the other processes.
+
+    `admin_ports` has the port of each, by its number. A port is -1 while it does not serve clients."""
 
     def __init__(self, admin_ports: Mapping[int, int]) -> None:
         self._admin_ports = admin_ports
 
     async def why_not_ready(self) -> str:
-        """Empty if all of them serve clients."""
+        """Why one of the other processes is not ready. Empty if all of them serve clients."""
         ports = dict(self._admin_ports)
         answers = await asyncio.gather(*[_get(port, "/health/ready") for port in ports.values()])
         for index, (is_ok, content) in zip(ports, answers, strict=True):

@@ -86,7 +86,7 @@ def survey_replicas(partitions: Sequence[Partition], now_ms: int, transaction_ti
 
 
 def partition_families(labelled: Sequence[tuple[str, Partition]], image: MetadataImage, node_id: int) -> Iterator[str]:
-    """`labelled`: each partition with its labels."""
+    """The metrics of each partition. `labelled` has each partition with its labels."""
     for name, description, value_of in _OF_REPLICA:
         yield from family(name, description, ((text, value_of(partition)) for text, partition in labelled))
     for name, description, value_of_leader in _OF_LEADER:

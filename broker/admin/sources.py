@@ -23,7 +23,7 @@ class CallRegistry(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class MetricsSources:
-    """`ask_registry` is None if the cluster has no schema registry."""
+    """The objects that metrics and the console read. `ask_registry` is None if the cluster has no schema registry."""
 
     services: Services
     listeners: Sequence[Listener]

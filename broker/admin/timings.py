@@ -12,13 +12,15 @@ RECENT_MAX = 1000
 
 
 class Timings:
-    """Call `add` on one thread. The other methods may be called on another one."""
+    """The latest durations of one kind of event.
+
+    Call `add` on one thread. The other methods may be called on another one."""
 
     __slots__ = ("_recent", "add")
 
     def __init__(self) -> None:
         self._recent: deque[float] = deque(maxlen=RECENT_MAX)
-        # Seconds. The deque's own method, because the fetch path calls it.
+        # Adds a duration in seconds. It is the deque's own method, because the fetch path calls it.
         self.add = self._recent.append
 
     def quantiles_ms(self) -> Iterator[tuple[float, float]]:

@@ -86,7 +86,10 @@ class UnreadTimes:
 
 
 def _time_here(image: MetadataImage, replica: Partition, offset: int) -> int | None:
-    """With tiered storage, the record may not be on this disk. Then this is the time of the newest one in its copy."""
+    """The timestamp of the record at `offset`, from the replica on this node.
+
+    With tiered storage, the record may not be on this disk. Then this is the time of the newest record in its remote
+    segment."""
     if offset < replica.log.log_start_offset:
         copies = image.remote_logs.get((replica.topic_id, replica.index))
         copy = None if copies is None else copies.find(offset)

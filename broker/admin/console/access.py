@@ -46,7 +46,7 @@ class UserView:
 
 @dataclass(frozen=True, slots=True)
 class QuotaView:
-    """`entity`: names by type. None stands for the default."""
+    """One quota and its value. `entity` has the names that it applies to, by type. None stands for the default."""
 
     entity: dict[str, str | None]
     quota: str
@@ -55,7 +55,9 @@ class QuotaView:
 
 @dataclass(slots=True)
 class AccessView:
-    """`hidden` names the lists that the visitor may not see, and `notes` say why. `has_authorizer`: whether the cluster
+    """The users, ACLs and quotas on the access page.
+
+    `hidden` names the lists that the visitor may not see, and `notes` say why. `has_authorizer`: whether the cluster
     checks ACLs."""
 
     has_authorizer: bool

@@ -106,7 +106,7 @@ def _section(
 
 
 def _spaced(name: str) -> str:
-    """Nobody sees a space at the end of a name without quotation marks."""
+    """The name, quoted if it begins or ends with a space. Nobody would see that space otherwise."""
     return name if name == name.strip() else f'"{name}"'
 
 

@@ -76,7 +76,9 @@ async def change(
     visitor: Visitor,
     pages: Pages,
 ) -> str:
-    """Returns the address of the page that shows the result. Raises HttpError."""
+    """Make the change that a POST request asks for.
+
+    Returns the address of the page that shows the result. Raises HttpError."""
     connect, groups, ask_registry = pages.connect, pages.groups, pages.ask_registry
     match path:
         case ["topics"]:

@@ -36,7 +36,9 @@ SORT_KEYS: tuple[SortKey, ...] = ("name", "partitions", "records", "size", "rate
 
 @dataclass(frozen=True, slots=True)
 class NodeView:
-    """The sizes of its disk are None if the node did not answer, or if the visitor may not see them."""
+    """One node in the list of nodes.
+
+    The sizes of its disk are None if the node did not answer, or if the visitor may not see them."""
 
     node_id: int
     address: str
@@ -66,8 +68,10 @@ class Overview:
 
 @dataclass(frozen=True, slots=True)
 class TopicRow:
-    """`records_per_second`: written since an earlier visit, and None if there was none. `retention` is None if the
-    visitor may not see the settings."""
+    """One row in the list of topics.
+
+    `records_per_second`: written since an earlier visit, and None if there was none. `retention` is None if the visitor
+    may not see the settings."""
 
     name: str
     partitions: int
@@ -83,7 +87,7 @@ class TopicRow:
 
 @dataclass(frozen=True, slots=True)
 class TopicQuery:
-    """Topics whose names contain `text`, in any case."""
+    """The filter and order of the list of topics. It lists those whose names contain `text`, in any case."""
 
     text: str
     sort: SortKey
@@ -113,7 +117,7 @@ class PartitionView:
 
 @dataclass(frozen=True, slots=True)
 class SettingView:
-    """`default` is the value of topics without this setting."""
+    """One setting and its value. `default` is the value of topics without this setting."""
 
     name: str
     value: str | None
@@ -136,9 +140,11 @@ class CopyProgress:
 
 @dataclass(frozen=True, slots=True)
 class TopicDetails:
-    """The first `PARTITIONS_MAX` partitions. No settings if the visitor may not see them. `permissions` say who may
-    read and write the topic. They are None if nothing is checked, or if the visitor may not see them. `copying` is set
-    if this node copies another topic to it."""
+    """What the page of a topic shows.
+
+    It has the first `PARTITIONS_MAX` partitions, and no settings if the visitor may not see them. `permissions` say who
+    may read and write the topic. They are None if nothing is checked, or if the visitor may not see them. `copying` is
+    set if this node copies another topic to it."""
 
     summary: TopicRow
     partitions: list[PartitionView]

@@ -146,7 +146,7 @@ class _Comparison:
         return cls(steps, _has_part(Expression(wanted.strip())) if sign == "~" else _MATCHES[sign], wanted.strip())
 
     def is_true(self, documents: list[object]) -> bool:
-        """`documents` are forms of one value. The first one that has the path counts."""
+        """Whether the comparison holds. `documents` are forms of one value. The first one that has the path counts."""
         for document in documents:
             if values := _at(document, self.steps):
                 return any(self.matches(each, self.wanted) for each in values)

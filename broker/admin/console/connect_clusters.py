@@ -20,9 +20,9 @@ from millstream.broker.admin.console.topic_actions import require_name
 from millstream.broker.network.http import HttpError
 
 TIMEOUT_S = 3.0
-# A restart answers when the tasks have their new state.
+# The time limit of a change. A restart answers only when the tasks have their new state.
 CHANGE_TIMEOUT_S = 15.0
-# Connectors have passwords of their own in their settings.
+# Matches the names of secret settings. Connectors have passwords of their own in their settings.
 _SECRET_NAME = re.compile(
     r"password|passwd|pwd|passphrase|secret|token|credential|jaas|user\.info|(access|api)[._-]?key|private|\.key$", re.I
 )
@@ -44,7 +44,7 @@ ACTIONS = {
 
 @dataclass(frozen=True, slots=True)
 class TaskView:
-    """`trace` is the error of a failed task."""
+    """One task of a connector. `trace` is the error of a failed task."""
 
     id: int
     state: str
@@ -70,7 +70,9 @@ class ConnectorView:
 
 @dataclass(slots=True)
 class ConnectView:
-    """`clusters` are the addresses without logins. `notes` say which of them did not answer."""
+    """The connectors of all Connect clusters.
+
+    `clusters` are the addresses without logins. `notes` say which of them did not answer."""
 
     clusters: list[str]
     connectors: list[ConnectorView] = field(default_factory=list)
@@ -108,7 +110,7 @@ class NewConnector:
 
 
 class ConnectClusters:
-    """`addresses` is the value of `connect.url`."""
+    """Reads and changes the connectors of all Connect clusters. `addresses` is the value of `connect.url`."""
 
     def __init__(self, addresses: str | None) -> None:
         workers = [Worker(text.strip()) for text in (addresses or "").split(",") if text.strip()]
@@ -146,7 +148,7 @@ class ConnectClusters:
         return dict(zip(self._workers, answers, strict=True))
 
     async def find(self, cluster: str, name: str) -> ConnectorView:
-        """Raises HttpError."""
+        """The connector with this name. Raises HttpError."""
         return _connector(cluster, name, await self._read(cluster, name))
 
     async def _read(self, cluster: str, name: str) -> dict[str, Any]:
@@ -177,7 +179,7 @@ class ConnectClusters:
         return NewConnector(cluster, names, chosen, [_known_setting(each) for each in known])
 
     async def create(self, cluster: str, form: Mapping[str, str]) -> str:
-        """The fields are `name` and `settings`. Returns the name."""
+        """Create a connector from a form. The fields are `name` and `settings`. Returns the name."""
         settings = _with_secrets(read_settings(form.get("settings", "")), {})
         # Connect removes spaces around a name, too.
         name = form.get("name", "").strip() or settings.get("name", "").strip()
@@ -186,9 +188,11 @@ class ConnectClusters:
         return name
 
     async def change(self, cluster: str, name: str, form: Mapping[str, str]) -> None:
-        """`action`: restart, pause, resume, stop, forget (its offsets), settings or delete. A restart has `task`, or
-        restarts the connector with all tasks. The others have `settings`, or `confirm` with the name, if they
-        cannot be undone."""
+        """Carry out the action of a form on a connector.
+
+        `action`: restart, pause, resume, stop, forget (its offsets), settings or delete. A restart has `task`, or
+        restarts the connector with all tasks. The others have `settings`, or `confirm` with the name, if they cannot be
+        undone."""
         action, task = form.get("action", ""), form.get("task", "")
         path = _path(name)
         if action in ("forget", "delete"):
@@ -275,7 +279,7 @@ def _tasks(tasks: Sequence[Mapping[str, Any]]) -> Iterable[TaskView]:
 
 
 def _setting(name: str, value: object) -> str:
-    """`${file:…}` and the like only say where a secret is."""
+    """A value as the page shows it, with secrets hidden. `${file:…}` and the like only say where a secret is."""
     text = "" if value is None else str(value)
     return HIDDEN if _SECRET_NAME.search(name) and text and not text.startswith("${") else masked(text)
 

@@ -162,7 +162,7 @@ def _settings_field(text: str) -> Html:
 
 
 def creation_page(view: NewConnector) -> Html:
-    """The settings of the chosen plugin are explained below the form."""
+    """The page that creates a connector. The settings of the chosen plugin are explained below the form."""
     plugins = [("", "Choose one"), *((each.name, f"{_short(each.name)} {each.version}") for each in view.plugins)]
     kind = next((each.type for each in view.plugins if each.name == view.chosen), "")
     lines = [f"connector.class={view.chosen}", "tasks.max=1", *(("topics=",) if kind == "sink" else ())]
@@ -214,7 +214,7 @@ def _short(name: str) -> str:
 
 
 def _trace(trace: str) -> Html | None:
-    """The first line says what is wrong. The others are for programmers."""
+    """A stack trace, folded after its first line. That line says what is wrong. The others are for programmers."""
     if not trace:
         return None
     first, _, rest = trace.partition("\n")

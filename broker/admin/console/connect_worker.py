@@ -45,7 +45,9 @@ class WorkerError(Exception):
 
 
 class Worker:
-    """`name` is its address without the login. Several clusters can be behind one proxy, with different paths."""
+    """An HTTP client for one Connect worker.
+
+    `name` is its address without the login. Several clusters can be behind one proxy, with different paths."""
 
     def __init__(self, url: str) -> None:
         scheme, _, rest = url.partition("://")
@@ -126,7 +128,7 @@ class Worker:
 
 
 def masked(text: str) -> str:
-    """Without the logins and passwords in addresses."""
+    """The text with the logins and passwords in its addresses hidden."""
     return _SECRET_PARAMETER.sub(rf"\1{HIDDEN}", _LOGIN_IN_ADDRESS.sub(HIDDEN, text))
 
 

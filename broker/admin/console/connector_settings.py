@@ -52,7 +52,7 @@ def _refusal(reason: str) -> HttpError:
 
 
 def settings_text(settings: Mapping[str, str]) -> str:
-    """What `read_settings` reads again. Values that a line cannot have need JSON."""
+    """The settings as text that `read_settings` can read: lines, or JSON if a value cannot be written in a line."""
     if any(value != value.strip() or len(value.splitlines()) > 1 for value in settings.values()):
         return json.dumps(settings, indent=2, ensure_ascii=False)
     return "\n".join([f"{name}={value}" for name, value in settings.items()])

@@ -98,7 +98,7 @@ class Console:
         wants_json = "application/json" in accepted and "text/html" not in accepted
         path = [_decoded(part) for part in request.path.strip("/").split("/")]
         try:
-            # Without a login, because the page that asks for one needs them.
+            # Assets need no login, because the page that asks for one needs them.
             if path[0] == "assets" and request.method != "POST":
                 return _asset("/".join(path[1:]))
             visitor = await self._visitor(request)
@@ -151,7 +151,9 @@ class Console:
         query = message_query({**_parameters(request), **({"since": reached} if reached else {})})
 
         async def find_topic() -> TopicImage | None:
-            """None if the topic or the user was deleted, or if the visitor may not read it any more."""
+            """The followed topic, as it is now.
+
+            None if the topic or the user was deleted, or if the visitor may not read it any more."""
             try:
                 (await self._visitor(request)).require(READ_TOPIC, name)
             except HttpError:

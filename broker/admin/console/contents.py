@@ -36,7 +36,9 @@ CHOICES = (Format.AUTO, Format.JSON, Format.TEXT, Format.HEX)
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """`format` is what `text` is, also if another one was requested and is impossible. `size` counts bytes. `schema` is
+    """A key, value or header as text.
+
+    `format` is what `text` is, also if another one was requested and is impossible. `size` counts bytes. `schema` is
     the id of the schema with which the data was decoded. `note` says why that failed, or what the text lacks."""
 
     format: Format
@@ -62,7 +64,7 @@ def read_side(record: Record, side: Side, wanted: Format, characters_max: int | 
 
 
 def read_content(data: bytes | None, wanted: Format, characters_max: int | None) -> Content:
-    """With a `characters_max`, JSON is indented. Without one, it stays as it is."""
+    """The data as text. With a `characters_max`, JSON is indented. Without one, it stays as it is."""
     if data is None:
         return Content(Format.NULL, None, 0)
     found, text = _decode(data, wanted, characters_max)

@@ -22,7 +22,7 @@ CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
 # Without it, Excel does not read UTF-8.
 BYTE_ORDER_MARK = "\ufeff"
 _NUMBER = re.compile(r"[+-]?\d+([.,]\d+)?", re.ASCII)
-# Also the wide forms of these characters, which Excel takes for the same.
+# Matches where a formula could begin. It includes the wide forms of =+-@, which Excel takes for the same.
 _FORMULA = re.compile(r"""(^|[;\t\r\n])(["'\s]*)(?=[=+\-@＝＋－＠])""")
 _LINE_BREAK = re.compile(r"[\r\n][ \t\r\n]*")
 _DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
@@ -46,7 +46,7 @@ def _json_line(topic: str, message: Message) -> str:
 
 
 def _one_line(document: str) -> str:
-    """Strings in JSON have no line breaks, so these only indent it."""
+    """JSON in one line. Strings in JSON have no line breaks, so all line breaks are only indentation."""
     return _LINE_BREAK.sub(" ", document)
 
 

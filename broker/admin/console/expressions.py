@@ -18,7 +18,9 @@ LOCKED_S_MAX = 0.002
 
 
 class Expression:
-    """Only for worker threads. Both methods raise KafkaError if the expression is invalid or takes too long."""
+    """A regular expression with a time limit.
+
+    Only for worker threads. Both methods raise KafkaError if the expression is invalid or takes too long."""
 
     def __init__(self, text: str) -> None:
         # Imported late: few people search with an expression.

@@ -42,7 +42,9 @@ class Fetched:
 
 @dataclass(frozen=True, slots=True)
 class FoundRecord:
-    """`transaction` is None if the record is committed, or was written without a transaction."""
+    """A record and its partition.
+
+    `transaction` is None if the record is committed, or was written without a transaction."""
 
     partition: int
     record: Record

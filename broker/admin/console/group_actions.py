@@ -73,7 +73,7 @@ class NewOffset:
 
 @dataclass(frozen=True, slots=True)
 class ResetPlan:
-    """`notes` say which partitions are missing, and why."""
+    """The preview of a group's new offsets. `notes` say which partitions are missing, and why."""
 
     group: str
     offsets: list[NewOffset]

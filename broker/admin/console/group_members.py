@@ -20,14 +20,16 @@ from millstream.protocol.messages.groups import DescribeGroupsRequest, DescribeG
 
 # From version 6 on, a group that does not exist is an error instead of the state "Dead".
 DESCRIBE_GROUPS_VERSION = 5
-# Of the requests for newer protocols.
+# The version of the requests that describe groups of the newer protocols.
 DESCRIBE_VERSION = 1
 DOES_NOT_EXIST = "Dead"
 
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """`protocol` is the group protocol that the member uses: "classic", "consumer", "share" or "streams"."""
+    """One member of a group.
+
+    `protocol` is the group protocol that the member uses: "classic", "consumer", "share" or "streams"."""
 
     client_id: str
     host: str
@@ -37,7 +39,9 @@ class MemberView:
 
 @dataclass(frozen=True, slots=True)
 class GroupMembers:
-    """`group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions."""
+    """The state and members of a group.
+
+    `group_type` has the same values as `MemberView.protocol`. `members` has each member with its partitions."""
 
     group_type: str
     state: str

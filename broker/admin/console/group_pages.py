@@ -164,7 +164,7 @@ def _rest(count: int, what: str) -> Html | None:
 
 
 def _members_table(members: Sequence[MemberView]) -> Html:
-    """While a group changes its protocol, also shows which one each member uses."""
+    """The table of a group's members. While the group changes its protocol, it shows which one each member uses."""
     is_mixed = len({each.protocol for each in members}) > 1
     rows = []
     for each in members[:ROWS_MAX]:

@@ -40,7 +40,9 @@ OFFSET_FETCH_VERSION = 9
 
 @dataclass(frozen=True, slots=True)
 class LagView:
-    """`end_offset`, `lag` and `lag_seconds` are None if the leader did not answer, or if the partition was deleted.
+    """The lag of a group in one partition.
+
+    `end_offset`, `lag` and `lag_seconds` are None if the leader did not answer, or if the partition was deleted.
     `lag_seconds` is the age of the first message that the group has not committed. `member` reads the partition now.
     `committed_offset` is None if the group has none. Then all messages of the partition count as its lag.
 
@@ -58,7 +60,7 @@ class LagView:
 
 @dataclass(frozen=True, slots=True)
 class GroupView:
-    """`lag_seconds` is the greatest of all partitions, and None if it is unknown.
+    """A group with its members and its lag. `lag_seconds` is the greatest of all partitions, and None if it is unknown.
 
     `group_type` is "classic", "consumer", "share" or "streams"."""
 
@@ -82,7 +84,7 @@ class GroupList:
 
 @dataclass(frozen=True, slots=True)
 class GroupSummary:
-    """The lags are None if no leader answered."""
+    """A group's number of members and total lag. The lags are None if no leader answered."""
 
     group: str
     members: int
@@ -128,7 +130,7 @@ class GroupReader:
         return GroupList(await self._views(visitor, found, ends), notes)
 
     async def highest_lags(self, visitor: Visitor, notes: list[str]) -> HighestLags:
-        """Adds to `notes` what is missing."""
+        """The groups that are furthest behind. Adds to `notes` what is missing."""
         found, ends = await self._complete(await self._find(visitor, "", None, notes))
         behind = await self._slices.run(_furthest_behind(found, ends))
         views = await self._views(visitor, behind, ends)
@@ -174,7 +176,9 @@ class GroupReader:
         return sorted((each for found in of_nodes for each in found), key=lambda each: each.offsets.group_id)
 
     async def _describe(self, visitor: Visitor, peer: PeerConnection, node_id: int, names: list[str]) -> list[_Found]:
-        """Groups that another node coordinates are left out, and topics that the visitor may not see."""
+        """The members and offsets of these groups.
+
+        Leaves out groups that another node coordinates, and topics that the visitor may not see."""
         if not names:
             return []
         described = await describe_groups(peer, names)
@@ -202,7 +206,7 @@ class GroupReader:
         return found
 
     async def _complete(self, found: Sequence[_Found]) -> tuple[list[_Found], dict[TopicPartition, int]]:
-        """See `LagReader.complete`."""
+        """Add the partitions without a committed offset, and return the end offsets, too. See `LagReader.complete`."""
         groups, ends = await self._lags.complete([each.offsets for each in found])
         return [replace(each, offsets=offsets) for each, offsets in zip(found, groups, strict=True)], ends
 

@@ -87,6 +87,8 @@ def address(*path: str, **query: object) -> str:
 
 
 def _text(value: object) -> str:
-    """Bytes that are not UTF-8 have become surrogates. They cannot be sent either."""
+    """The value as text, with control characters and surrogates replaced.
+
+    Surrogates stand for bytes that are not UTF-8, and cannot be sent."""
     text = str(value).encode("utf-8", "replace").decode()
     return text.translate(_REPLACEMENTS) if _CONTROL.search(text) else text

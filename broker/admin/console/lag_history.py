@@ -19,7 +19,7 @@ INTERVAL_S = 4.0
 
 @dataclass(frozen=True, slots=True)
 class LagSample:
-    """`lag` in messages. `lag_seconds` is 0 if it is unknown."""
+    """The lag of a group at one time. `lag` counts messages. `lag_seconds` is 0 if it is unknown."""
 
     time_s: float
     lag: int

@@ -78,7 +78,9 @@ ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log
 
 
 def error_page(reason: str, path: Sequence[str], status: HTTPStatus) -> Html:
-    """`path` is that of the failed request. The page links to the one that it belongs to."""
+    """The page for a failed request.
+
+    `path` is that of the failed request. The page links to the one that it belongs to."""
     title = ERROR_TITLES.get(status, "Not possible")
     is_part_of_item = len(path) > 2 and path[0] not in ("access", "connect")
     if path[0] == "nodes" and not is_part_of_item:
@@ -115,7 +117,9 @@ def fact_list(*pairs: tuple[str, object]) -> Html:
 
 
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Html:
-    """The names of columns with numbers start with #. On a phone, each row is a block with these names."""
+    """An HTML table.
+
+    The names of columns with numbers start with #. On a phone, each row is a block with these names."""
     numeric = {place for place, name in enumerate(columns) if name.startswith("#")}
     # A column of buttons has no name.
     head = [
@@ -131,12 +135,14 @@ def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Html:
 
 
 def scrollable(content: Html) -> Html:
-    """Wide content. With the keyboard, one can only scroll what can have the focus."""
+    """Wrap wide content so that it scrolls. The wrapper can have the focus, which scrolling by keyboard needs."""
     return element("div", content, class_="scroll", tabindex="0")
 
 
 def cells(row: Sequence[object], numbers: set[int], columns: Sequence[str]) -> Iterable[Html]:
-    """A phone shows the names of the columns in the cells. The first cell needs none, unless it is only a number."""
+    """The cells of a table row.
+
+    A phone shows the names of the columns in the cells. The first cell needs none, unless it is only a number."""
     return [
         element(
             "td",
@@ -180,13 +186,13 @@ def text_field(name: str, **attributes: object) -> Html:
 
 
 def topic_name_field(name: str) -> Html:
-    """For a new topic."""
+    """The input field for the name of a new topic."""
     rule = "Use the letters a to z and A to Z, digits, dots, hyphens and underscores: up to 249, without spaces."
     return text_field(name, required=True, pattern="[a-zA-Z0-9._\\-]{1,249}", title=rule)
 
 
 def number_field(name: str, **attributes: object) -> Html:
-    """For offsets and partitions. A field of the type "number" would change with the mouse wheel."""
+    """An input field for an offset or a partition. A field of the type "number" would change with the mouse wheel."""
     return text_field(
         name, inputmode="numeric", pattern="[0-9]*", title="Type a whole number, such as 120.", **attributes
     )
@@ -233,7 +239,7 @@ def deletion(title: str, address: str, name: str, /, *explanation: object, **hid
 
 
 def partition_field(count: int, default: str, chosen: str = "") -> Html:
-    """`default`: what happens without a choice."""
+    """The field that chooses a partition. `default` says what happens without a choice."""
     if count > PARTITIONS_LISTED:
         return number_field("partition", value=chosen, placeholder=default)
     return select("partition", [("", default), *((str(number), str(number)) for number in range(count))], chosen)

@@ -24,7 +24,7 @@ from millstream.broker.services.own_client import own_client
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
-# Each of them needs a thread for as long as the brokers take.
+# Requests that send lines at the same time. Each needs a thread for as long as the brokers take.
 SENDERS_MAX = 2
 # A browser sends up to four times as many, see `MESSAGE_BYTES_MAX` of the admin port.
 FILE_BYTES_MAX = 1_000_000
@@ -32,14 +32,16 @@ FORMATS = {InputFormat.VALUE: "A value", InputFormat.JSON: 'JSON: {"key": "7", "
 
 
 class LineSender:
-    """It connects as this node, so it first checks the visitor."""
+    """Sends lines as messages. It connects as this node, so it first checks the visitor."""
 
     def __init__(self, services: Services) -> None:
         self._services = services
         self._senders = asyncio.Semaphore(SENDERS_MAX)
 
     async def send(self, visitor: Visitor, topic: TopicImage, form: Mapping[str, str], encoders: Encoders) -> None:
-        """The fields are `lines`, `format` and `key_separator`. Raises HttpError.
+        """Send each line of a form as a message.
+
+        The fields are `lines`, `format` and `key_separator`. Raises HttpError.
 
         If a line is wrong, nothing is sent. If the brokers refuse some messages, all others are sent."""
         visitor.require(WRITE_TOPIC, topic.name)
@@ -118,7 +120,7 @@ def _command(topic: str) -> str:
 
 
 def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
-    """The script shows the field for a file, whose text it copies to the lines."""
+    """The form that sends many messages. The script shows the field for a file, whose text it copies to the lines."""
     command = _command(topic)
     return action(
         "Send many messages at once",

@@ -99,7 +99,7 @@ def messages_section(
 
 
 def _follow(topic: str, query: MessageQuery, end: str) -> Html:
-    """The script shows it, and adds the messages that are written after the page to the list."""
+    """The button "Follow new messages". The script shows it, and adds newly written messages to the list."""
     events = address("topics", topic, "events", **parameters(query), since=end)
     return element("button", "Follow new messages", type="button", id="follow", data_events=events, hidden=True)
 
@@ -191,7 +191,8 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
             element("a", "Newest", href=address("topics", view.summary.name, **parameters(query)), class_="button"),
             class_="bar search",
         ),
-        # On a phone, it shows the fields after it. They are not inside, because wider screens always show them.
+        # On a phone, this element unfolds the fields after it. They are not inside, because wider screens always show
+        # them.
         element("details", element("summary", _options_text(query, time)), class_="more options"),
         element(
             "div",

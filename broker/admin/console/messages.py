@@ -60,7 +60,7 @@ Positions = Mapping[int, int]
 
 @dataclass(frozen=True, slots=True)
 class MessageQuery:
-    """`partition` is None for all partitions.
+    """Which messages a page shows. `partition` is None for all partitions.
 
     The newest messages below the offsets `before` come first. With `offset`, `time_ms` or `since`, the oldest ones from
     there on come first."""
@@ -74,7 +74,7 @@ class MessageQuery:
     format: Format = Format.AUTO
     condition: Condition | None = None
     is_committed_only: bool = False
-    # All values are complete.
+    # A download has complete values, not only their beginning.
     is_download: bool = False
 
     @property
@@ -88,7 +88,9 @@ class MessageQuery:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """`transaction` is None if the message is committed, or was written without a transaction."""
+    """One message as the page shows it.
+
+    `transaction` is None if the message is committed, or was written without a transaction."""
 
     partition: int
     offset: int
@@ -108,8 +110,10 @@ class CompleteMessage(Message):
 
 @dataclass(slots=True)
 class Messages:
-    """`notes` say what could not be read, and why. `examined` counts the messages that were read, and `reached_ms` is
-    the time of the last one.
+    """One page of messages.
+
+    `notes` say what could not be read, and why. `examined` counts the messages that were read, and `reached_ms` is the
+    time of the last one.
 
     `older` and `newer` are the values of `before` and `since` for the pages next to this one. Empty if there are no
     such messages. `end` is the value of `since` for messages that are written after this page."""
@@ -260,7 +264,7 @@ class _Reading:
         return scan.is_lost or (scan.low <= scan.start if self._query.is_newest else scan.high >= scan.end)
 
     def _order(self, record: Record) -> float:
-        """The greatest comes first on the page."""
+        """The sort key of a record. The greatest comes first on the page."""
         return record.timestamp if self._query.is_newest else -record.timestamp
 
     def _rank(self, scan: _Scan) -> float:

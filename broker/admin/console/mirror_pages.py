@@ -49,7 +49,7 @@ ACTIONS = {
     "failover": "Fail over: promote without the source",
     "recover": "Recover failed partitions",
 }
-# What nobody can undo, so it needs a confirmation.
+# The actions that nobody can undo, so they need a confirmation.
 FINAL = {
     "promote": "Copying ends: these topics become ordinary ones.",
     "failover": "Copying ends, also if the source has more records: these topics become ordinary ones.",
@@ -66,7 +66,9 @@ class MirrorList:
 
 @dataclass(frozen=True, slots=True)
 class MirrorPlan:
-    """`topics` is the regular expression, and `concerned` are the topics that it finds.
+    """The preview of a change to a mirror.
+
+    `topics` is the regular expression, and `concerned` are the topics that it finds.
 
     `messages` say what happens, and `refusals` why it is not possible."""
 
@@ -186,7 +188,9 @@ def _state(state: str, reason: str = "") -> Html:
 
 
 def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Html:
-    """`skip`: how many partitions are on the pages before this one. Those that have failed come first."""
+    """The page of one mirror.
+
+    `skip`: how many partitions are on the pages before this one. Those that have failed come first."""
     totals = mirror.totals or Totals()
     partitions = [(topic, each) for topic in mirror.topics for each in topic.partitions]
     lag, behind, lost = _numbers(totals)

@@ -73,7 +73,7 @@ class MoveLimits:
         self._removal = asyncio.get_running_loop().create_task(self._remove_at_the_end(visitor))
 
     async def remove(self, visitor: Visitor) -> None:
-        """Also removes the limits that other tools have set. Raises HttpError."""
+        """Remove the limits, also those that other tools have set. Raises HttpError."""
         await _alter(visitor, await self._slices.run(_removals(self._services.metadata.image)))
 
     async def _remove_at_the_end(self, visitor: Visitor) -> None:

@@ -80,8 +80,10 @@ async def running_moves(visitor: Visitor, slices: Slices) -> RunningMoves:
 
 
 async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: LogReader, slices: Slices) -> MovePlan:
-    """With `topic`: its replicas on `nodes`, `replicas` of each partition. With `drain`: everything away from a node.
-    Otherwise all partitions evenly on all nodes. Raises HttpError."""
+    """Plan moves for the preview.
+
+    With `topic`, it puts `replicas` replicas of each partition on `nodes`. With `drain`, it moves everything away from
+    a node. Otherwise it spreads all partitions evenly over all nodes. Raises HttpError."""
     visitor.require(ALTER_CLUSTER)
     image = visitor.services.metadata.image
     if running := len(await slices.run(moving_partitions(image))):
@@ -179,7 +181,7 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
 
 
 def _new_moves(image: MetadataImage, wanted: Mapping[str, Mapping[int, list[int] | None]]) -> list[Move]:
-    """Without those that the request will refuse, or cancel."""
+    """The moves in `wanted`, without cancellations and without unknown partitions, which the request will refuse."""
     moves = []
     for topic, partitions in wanted.items():
         for partition, after in partitions.items():
@@ -190,7 +192,7 @@ def _new_moves(image: MetadataImage, wanted: Mapping[str, Mapping[int, list[int]
 
 
 async def change_limit(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits, slices: Slices) -> None:
-    """`throttle` is the new limit of the running moves. Empty for none. Raises HttpError."""
+    """Change the limit of the running moves to the field `throttle`. Empty means no limit. Raises HttpError."""
     throttle = whole_number(form, "throttle")
     if not throttle:
         await limits.remove(visitor)
@@ -252,7 +254,7 @@ def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
 
 
 def _limit_form(view: RunningMoves) -> Html | None:
-    """To change the limit, or to remove one that former moves have left."""
+    """The form that changes the speed limit, or removes one that former moves have left."""
     if view.moving:
         return element(
             "form",
@@ -275,7 +277,7 @@ def _speed_field(chosen: int | None) -> Html:
 
 
 def move_form(topic: str, replicas: int) -> Html:
-    """On the page of a topic. Its button only shows a preview."""
+    """The form that moves partitions, on the page of a topic. Its button only shows a preview."""
     return element(
         "details",
         element("summary", "Move partitions, or change the number of replicas"),

@@ -52,7 +52,7 @@ THIS_NODE, ALL_NODES = "node", "all"
 
 @dataclass(frozen=True, slots=True)
 class StoredPartition:
-    """`share` is its part of all data on the node."""
+    """The size of one replica. `share` is its part of all data on the node."""
 
     topic: str
     partition: int
@@ -62,7 +62,7 @@ class StoredPartition:
 
 @dataclass(frozen=True, slots=True)
 class NodeSetting(SettingView):
-    """`source` says where the value was set. Settings that need a restart are `read_only`."""
+    """One setting of a node. `source` says where the value was set. Settings that need a restart are `read_only`."""
 
     source: str
     read_only: bool
@@ -71,8 +71,10 @@ class NodeSetting(SettingView):
 
 @dataclass(slots=True)
 class NodeDetails:
-    """`partitions` are the largest ones that the visitor may see. Sizes are None if the node did not
-    answer. `notes` say what is missing."""
+    """What the page of a node shows.
+
+    `partitions` are the largest ones that the visitor may see. Sizes are None if the node did not answer. `notes` say
+    what is missing."""
 
     node: NodeView
     rack: str | None
@@ -85,7 +87,7 @@ class NodeDetails:
 
 
 async def node_details(visitor: Visitor, node: NodeView, connect: Connect, slices: Slices) -> NodeDetails:
-    """Raises HttpError if the visitor may see nothing of it."""
+    """Read the disk, partitions and settings of a node. Raises HttpError if the visitor may see nothing of it."""
     may_see_settings = visitor.may(DESCRIBE_SETTINGS)
     if not may_see_settings:
         visitor.require(DESCRIBE_CLUSTER)
@@ -121,7 +123,9 @@ async def node_details(visitor: Visitor, node: NodeView, connect: Connect, slice
 
 
 def _stored_here(view: NodeDetails, services: Services) -> Steps[list[_Stored]]:
-    """What `_stored_there` returns, of this node. Without a response, this takes a third of the time."""
+    """The sizes of the replicas on this node, like `_stored_there`.
+
+    It needs no response, and so takes a third of the time."""
     view.directory = services.logs.data_directory
     space = disk_space(view.directory)
     view.node = with_disk(view.node, space.total_bytes, space.usable_bytes)
@@ -178,7 +182,7 @@ def _settings(response: DescribeConfigsResponse) -> list[NodeSetting]:
 
 
 async def change_node_setting(visitor: Visitor, node_id: str, form: Mapping[str, str]) -> None:
-    """Without a value, the default applies again. The field `for` is `node` or `all`."""
+    """Change a broker setting. Without a value, the default applies again. The field `for` is `node` or `all`."""
     target = form.get("for") or THIS_NODE
     if target not in (THIS_NODE, ALL_NODES):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"for must be {THIS_NODE} or {ALL_NODES}")

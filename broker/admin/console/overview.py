@@ -27,8 +27,9 @@ IDLE_S = 900.0
 
 @dataclass(frozen=True, slots=True)
 class Traffic:
-    """Since the sample before. `time_s` is from a monotonic clock. `sync_ms` is the median duration of recent group
-    commits to disk."""
+    """One sample of the write rates, measured since the sample before.
+
+    `time_s` is from a monotonic clock. `sync_ms` is the median duration of recent group commits to disk."""
 
     time_s: float
     records_per_second: float
@@ -87,7 +88,7 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
         attention = element("ul", *[element("li", problem) for problem in view.problems], class_="problem")
     else:
         attention = element("p", "All nodes are active, and all partitions are in sync.", class_="fine")
-    # Otherwise one would look for them among the topics.
+    # Says how many partitions are internal. Otherwise one would look for them among the topics.
     internal = element("small", f"{view.internal_partitions:,} internal") if view.internal_partitions else None
     totals = fact_list(
         ("Topics", element("a", number(view.topics), href="/topics")),

@@ -93,7 +93,7 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class _Overview:
-    """`ends_s`: until when other visits of the same person may get it."""
+    """A cached overview. `ends_s`: until when other visits of the same person may get it."""
 
     principal: str
     ends_s: float
@@ -129,7 +129,7 @@ class Pages:
         self._readers = asyncio.Semaphore(READERS_MAX)
         self._last: _Overview | None = None
         self._traffic = TrafficHistory(self.services, sources.appended, sources.meter.commits)
-        # By the first part of the path. They return None if there is no such page.
+        # The function for each first part of the path. It returns None if there is no such page.
         self._sections: dict[str, Callable[[Visit], Awaitable[Found | None]]] = {
             "": self._find_overview,
             "nodes": self._find_node,
@@ -342,13 +342,13 @@ class Pages:
     async def read(
         self, topic: TopicImage, query: MessageQuery, has_client_left: Callable[[], bool], visitor: Visitor
     ) -> Messages:
-        """Raises HttpError."""
+        """Read one page of messages. Raises HttpError."""
         async with self._readers:
             try:
                 return await read_messages(
                     topic, query, self.connect, has_client_left, self.schemas, visitor.quota_wait_ms
                 )
-            except KafkaError as error:  # that of a regular expression
+            except KafkaError as error:  # the regular expression is invalid or takes too long
                 raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
 
     async def _reset(self, name: str, query: Parameters, visitor: Visitor) -> Found:

@@ -37,14 +37,14 @@ DESCRIBE_LOG_DIRS_VERSION = 1
 # The order of more topics than this can be some seconds old.
 MANY_TOPICS = 1_000
 ORDER_AGE_MAX_S = 15.0
-# Several browsers must not shorten the time that is measured.
+# The shortest interval of a rate. Several browsers must not shorten the time that is measured.
 INTERVAL_MIN_S = 1.0
-# After a longer pause, the average would say little about the present.
+# The longest interval of a rate. After a longer pause, the average would say little about the present.
 AGE_MAX_S = 300.0
 
 
 class PartitionLog(NamedTuple):
-    """`end_offset` is the high watermark."""
+    """The offsets and size of one partition. `end_offset` is the high watermark."""
 
     start_offset: int
     end_offset: int
@@ -53,7 +53,9 @@ class PartitionLog(NamedTuple):
 
 @dataclass(slots=True)
 class PartitionLogs:
-    """`notes` say which partitions are missing, and why. Those without a leader are missing, too.
+    """The offsets and sizes of many partitions.
+
+    `notes` say which partitions are missing, and why. Those without a leader are missing, too.
 
     `records_per_second` is by topic. Only `LogReader.read_with_rates` fills it, for topics without missing partitions
     that an earlier visit has read, too."""
@@ -84,7 +86,9 @@ class LogReader:
         return logs
 
     async def read_for_order(self, topics: Sequence[TopicImage]) -> PartitionLogs:
-        """To sort many topics, numbers that are a few seconds old are good enough."""
+        """Like `read`, but cached for many topics.
+
+        For sorting them, numbers that are a few seconds old are good enough."""
         time_s = time.monotonic()
         if len(topics) <= MANY_TOPICS:
             return await self.read(topics)

@@ -67,7 +67,7 @@ def changes_without(acl: Acl, before: Authorizer, after: Authorizer, topics: Ite
 
 
 def _address(host: str) -> str:
-    """One for which the entry is. The first address of a network stands for all of them."""
+    """An address that matches the host of an ACL. The first address of a network stands for all of them."""
     if host == "*":
         return ""
     try:

@@ -23,7 +23,7 @@ from millstream.broker.metadata import topic_name_problem
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
 
 EVERYBODY = "everybody"
-# The first text is the one that sentences have. People may type the others, and the names of operations, too.
+# The verbs of each operation. Sentences use the first. People may type the others, and the names of operations, too.
 _VERBS = {
     Operation.ALL: ("do everything with",),
     Operation.READ: ("read", "read from", "consume"),

@@ -42,7 +42,7 @@ Number = TypeVar("Number", bound=IntEnum)
 
 @dataclass(frozen=True, slots=True)
 class AclView:
-    """The words are those of `millstream acls list`."""
+    """One access control entry. The words are those of `millstream acls list`."""
 
     principal: str
     host: str
@@ -135,7 +135,7 @@ def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]
 
 
 async def create_acl(visitor: Visitor, form: Form) -> None:
-    """Spaces are only removed where no name can have them."""
+    """Create an ACL from a form. Spaces are only removed where no name can have them."""
     fields = {name: text.strip() for name, text in form.items()}
     fields["principal"] = form.get("principal", "").lstrip()
     if fields.get("resource") not in (word_of(Resource.TOPIC), word_of(Resource.CLUSTER)):
@@ -171,7 +171,7 @@ async def _delete(visitor: Visitor, acl: Acl) -> None:
 
 
 def _acl_of(form: Form) -> Acl:
-    """With the exact names: a blank at the end belongs to another entry."""
+    """The ACL that a form names. Names are exact: a blank at the end belongs to another entry."""
     for field in ("name", "principal"):
         required(form, field)
     return Acl(

@@ -63,7 +63,9 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class FailedJob:
-    """`letter` names the dead letter, for example jobs-failed-0@12. The others describe the job."""
+    """A job in the dead letter queue.
+
+    `letter` names the dead letter, for example jobs-failed-0@12. The others describe the job."""
 
     letter: str
     topic: str
@@ -78,7 +80,9 @@ class FailedJob:
 
 @dataclass(slots=True)
 class QueueView:
-    """`next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that are not given back.
+    """What the queue page of a share group shows.
+
+    `next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that are not given back.
 
     `dead_letters` is their topic, and empty if the group does not keep them."""
 
@@ -150,7 +154,9 @@ class Redriver:
         view.failed = await asyncio.to_thread(present)
 
     async def give_back(self, visitor: Visitor, group: str, wanted: str) -> None:
-        """`wanted` names one dead letter. Empty for the first `RETURNED_MAX`. Raises HttpError if none can go back."""
+        """Write failed jobs back to their topics.
+
+        `wanted` names one dead letter. Empty for the first `RETURNED_MAX`. Raises HttpError if none can go back."""
         visitor.require(DESCRIBE_GROUP, group)
         visitor.require(READ_GROUP, f"{group}-redrive")
         settings = self._services.metadata.image.resource_configs(ResourceType.GROUP, group)
@@ -197,7 +203,9 @@ class Redriver:
 
 
 async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redriver: Redriver) -> QueueView:
-    """Raises HttpError if this is no share group, or if its coordinator does not answer."""
+    """Count the jobs of a share group.
+
+    Raises HttpError if this is no share group, or if its coordinator does not answer."""
     if group.group_type != SHARE_PROTOCOL:
         raise HttpError(HTTPStatus.NOT_FOUND, f"group {group.group} is no share group, so it has no queue")
     notes: list[str] = []
@@ -254,7 +262,7 @@ async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redri
 
 
 async def pause_queue(visitor: Visitor, group: str, form: Mapping[str, str]) -> None:
-    """`paused` is true or false."""
+    """Pause or resume a share group. The field `paused` is true or false."""
     if form.get("paused") not in ("true", "false"):
         raise HttpError(HTTPStatus.BAD_REQUEST, "paused must be true or false")
     change = {"name": PAUSE, "value": "true" if form["paused"] == "true" else ""}

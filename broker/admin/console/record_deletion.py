@@ -51,7 +51,7 @@ CHOICES = {Before.END: "All of them", Before.TIME: "Those before a time", Before
 
 @dataclass(frozen=True, slots=True)
 class LostRecords:
-    """The records from `first` up to `before` are deleted, without the last one."""
+    """What one partition loses: the records from `first` up to `before`, which is exclusive."""
 
     partition: int
     first: int
@@ -60,7 +60,9 @@ class LostRecords:
 
 @dataclass(frozen=True, slots=True)
 class DeletionPlan:
-    """Only partitions that lose records. `notes` say which ones cannot be asked, and why.
+    """The preview of a deletion of records.
+
+    It lists only partitions that lose records. `notes` say which ones cannot be asked, and why.
 
     `emptied` are the partitions that lose all of their messages. With `is_everything`, the topic keeps none."""
 
@@ -163,7 +165,7 @@ def _require_within(topic: TopicImage, offsets: Mapping[int, int], ends: Mapping
 
 
 def deletion_form(topic: str, partition_field: Html) -> Html:
-    """Its button only shows a preview."""
+    """The form that deletes messages. Its button only shows a preview."""
     return element(
         "details",
         element("summary", "Delete messages"),

@@ -38,7 +38,7 @@ def _limit(value: int) -> float:
 
 
 def topic_retention(visitor: Visitor, config: BrokerConfig, topic: str) -> Retention | None:
-    """None if the visitor may not see the settings."""
+    """The retention settings of a topic. None if the visitor may not see the settings."""
     if not visitor.may(DESCRIBE_TOPIC_CONFIGS, topic):
         return None
     own_values = visitor.services.metadata.image.topic_configs(topic)

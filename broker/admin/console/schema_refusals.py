@@ -23,8 +23,8 @@ _VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}, \{oldSchema: ")
 _LEVEL = re.compile(r"\{compatibility: '(\w+)'\}\]$")
 _PROPERTY = re.compile(r"(?:^|/)(?:properties|required|dependencies)/([^/]+)")
 
-# By a part of the problem's name. The first text is for a new schema that cannot read old messages, and the second one
-# for an old schema that cannot read new messages.
+# Explanations of Protobuf problems, by a part of the problem's name. The first text is for a new schema that cannot
+# read old messages, and the second one for an old schema that cannot read new messages.
 _KEEP_TYPE = "has another type. Keep its type, or add a field with a new number"
 _PROTOBUF_REASONS = {
     "MESSAGE_REMOVED": ("was removed. Keep it", "is new, and the earlier version cannot read it"),
@@ -65,7 +65,9 @@ class _Reading:
 
 
 async def explain_refusal(ask: AskRegistry, subject: str, kind: str, text: str, answer: str) -> str:
-    """`answer` is the registry's error for the schema `text`. It is returned as it is if it names no version."""
+    """Explain why a schema is incompatible.
+
+    `answer` is the registry's error for the schema `text`. It is returned as it is if it names no version."""
     version, level = _VERSION.search(answer), _LEVEL.search(answer)
     if version is None or level is None:
         return answer
@@ -83,7 +85,7 @@ async def explain_refusal(ask: AskRegistry, subject: str, kind: str, text: str, 
 
 
 def _reasons(kind: str, old_text: str, references: Mapping[str, str], new_text: str, level: str) -> list[str]:
-    """Empty if the schemas cannot be compared on this node."""
+    """Sentences about the incompatibilities of two schemas. Empty if the schemas cannot be compared on this node."""
     explain = {"AVRO": _avro_reasons, "JSON": _json_reasons, "PROTOBUF": _protobuf_reasons}[kind]
     reasons: list[str] = []
     try:
@@ -225,7 +227,9 @@ def _protobuf_reasons(reading: _Reading) -> Iterator[str]:
 
 
 def _protobuf_field(file: Any, steps: Sequence[str]) -> str | None:
-    """`steps` are names of messages and oneofs, and numbers of fields. None if they lead to no field of this file."""
+    """The text that names a field in a sentence.
+
+    `steps` are names of messages and oneofs, and numbers of fields. None if they lead to no field of this file."""
     messages = file.message_type
     fields: Sequence[Any] = ()
     names: list[str] = []

@@ -92,7 +92,9 @@ async def new_message(
     ask: AskRegistry | None,
     cache: SchemaCache,
 ) -> NewMessage:
-    """With `partition` and `offset`, the fields have the content of that message."""
+    """The initial fields of the page for a new message.
+
+    With `partition` and `offset`, they have that message's content."""
     view = NewMessage(topic.name, len(topic.partitions))
     if ask is not None and visitor.may(READ_TOPIC, SCHEMAS):
         try:
@@ -303,7 +305,9 @@ async def _produce(
     connect: Connect,
     partition: int | None = None,
 ) -> tuple[int, int]:
-    """The visitor must be allowed to write. `partition` is None for that of the key."""
+    """Write one record, and return its partition and offset.
+
+    The visitor must be allowed to write. With `partition` None, the key chooses it."""
     if partition is None:
         partition = 0 if key is None else partition_of(key, len(topic.partitions))
     if partition >= len(topic.partitions):
@@ -345,7 +349,7 @@ async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | 
 
 
 async def _find_encoder(visitor: Visitor, written_as: str, ask: AskRegistry | None) -> Encoder:
-    """For a schema. Raises ValueError if it cannot be used."""
+    """The encoder for the schema that `written_as` names. Raises ValueError if it cannot be used."""
     wanted = _wanted_schema(written_as)
     if ask is None:
         raise ValueError("this cluster has no schema registry (schema.registry.enable)")
@@ -381,7 +385,9 @@ def _wanted_schema(written_as: str) -> str | SchemaName:
 
 
 async def line_encoders(visitor: Visitor, form: Form, ask: AskRegistry | None) -> Encoders:
-    """For many messages at once. The fields are `key_format` and `value_format`: text or a schema."""
+    """The encoders for sending many messages at once.
+
+    The fields are `key_format` and `value_format`: text or a schema."""
 
     async def encoder(name: str) -> Encoder | None:
         written_as = form.get(name) or TEXT

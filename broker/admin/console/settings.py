@@ -20,7 +20,7 @@ S = TypeVar("S", bound=SettingView)
 
 
 async def change_setting(visitor: Visitor, kind: ResourceType, resource: str, form: Mapping[str, str]) -> None:
-    """The fields are `name` and `value`. Without a value, the default applies again.
+    """Change one setting from a form. The fields are `name` and `value`. Without a value, the default applies again.
 
     The broker gets the value as it was typed, like from any other client."""
     value = form.get("value", "")
@@ -34,7 +34,7 @@ async def change_setting(visitor: Visitor, kind: ResourceType, resource: str, fo
 def settings_section(
     settings: Sequence[S], columns: Sequence[str], row: Callable[[S], Sequence[object]], change: Html | None
 ) -> Html:
-    """Those that were changed, all of them, and the form `change`."""
+    """The settings section of a page: the changed settings, all settings, and the form `change`."""
     changed = [setting for setting in settings if setting.is_changed]
     return element(
         "section",

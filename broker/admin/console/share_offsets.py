@@ -23,7 +23,9 @@ ALTER_OFFSETS_VERSION = 0
 
 
 async def share_offsets(peer: PeerConnection, visitor: Visitor, group: str, members: int) -> GroupOffsets:
-    """`peer` coordinates the group. Leaves out topics that the visitor may not see. Raises PeerUnreachable."""
+    """The offsets of a share group.
+
+    `peer` coordinates the group. Leaves out topics that the visitor may not see. Raises PeerUnreachable."""
     response = await peer.send(
         DescribeShareGroupOffsetsRequest(groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)]),
         DescribeShareGroupOffsetsResponse,

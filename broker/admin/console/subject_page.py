@@ -40,7 +40,9 @@ class VersionView:
 
 @dataclass(frozen=True, slots=True)
 class SubjectVersions:
-    """`left` is the older one of the versions that are compared. None if there is only one."""
+    """What the page of a subject shows.
+
+    `left` is the older one of the versions that are compared. None if there is only one."""
 
     subject: str
     versions: list[int]
@@ -94,7 +96,7 @@ async def register(visitor: Visitor, form: Mapping[str, str], call_registry: Cal
 async def change_subject(
     visitor: Visitor, subject: str, what: str, form: Mapping[str, str], call_registry: CallRegistry | None
 ) -> None:
-    """`compatibility` sets the level, and `delete` deletes the subject. Raises HttpError."""
+    """Change a subject. `what` is `compatibility` to set the level, or `delete`. Raises HttpError."""
     visitor.require(WRITE_TOPIC, SCHEMAS)
     if call_registry is None or what not in ("compatibility", "delete"):
         raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
@@ -181,7 +183,9 @@ def _text(each: VersionView) -> str:
 
 
 def _compared(old: str, new: str) -> tuple[Html, Html]:
-    """Both texts. Lines that the other one does not have are marked, and long parts that both have are folded."""
+    """Both versions as HTML.
+
+    Lines that the other one does not have are marked, and long parts that both have are folded."""
     left, right = old.expandtabs(4).splitlines(), new.expandtabs(4).splitlines()
     kept_left, kept_right = common_lines(left, right)
     folds = [] if left == right else equal_parts(kept_left, kept_right)

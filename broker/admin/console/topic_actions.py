@@ -30,7 +30,7 @@ Form = Mapping[str, str]
 
 
 async def create_topic(visitor: Visitor, form: Form) -> str:
-    """Returns the name."""
+    """Create a topic from a form. Returns its name."""
     name = form.get("name", "").strip()
     topic = CreatableTopic(
         name=name,

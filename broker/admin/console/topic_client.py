@@ -39,7 +39,7 @@ EARLIEST = -2
 DELETE_RECORDS_VERSION = 2
 # The last version that identifies topics by name.
 FETCH_VERSION = 12
-# The same.
+# The last version that identifies topics by name.
 PRODUCE_VERSION = 12
 ACKS_ALL = -1
 FETCH_BYTES = 256 * 1024
@@ -50,7 +50,7 @@ QuotaWait = Callable[[int], int]
 
 
 class TopicClient:
-    """`notes` say what could not be read, and why. Results lack it. Close the client after use.
+    """A client for one topic. `notes` say what is missing in its results, and why. Close the client after use.
 
     `quota_wait_ms` counts bytes that were read for a visitor, see `Visitor`."""
 

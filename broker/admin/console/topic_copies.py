@@ -41,7 +41,7 @@ RUNNING_MAX = 2
 KEPT_MAX = 20
 # How long the page of a new topic says that it is complete.
 SHOWN_S = 600.0
-# A batch before compression, unless the topic only accepts smaller ones.
+# The size of a batch before compression, unless the topic only accepts smaller ones.
 BATCH_BYTES = 512 * 1024
 # What a record has at most besides its key, value and headers, and a header besides its name and value.
 RECORD_BYTES, HEADER_BYTES = 36, 10
@@ -56,7 +56,7 @@ T = TypeVar("T")
 
 
 class _Stopped(Exception):
-    """The message says why."""
+    """Duplicating a topic cannot go on. The message says why."""
 
 
 class TopicCopies:
@@ -251,7 +251,7 @@ class _Copy:
         raise _Stopped(reason)
 
     def _client(self, topic: TopicImage) -> TopicClient:
-        """A new one if leaders have changed, or if one did not answer."""
+        """The client for a topic. It is replaced if leaders have changed, or if one did not answer."""
         client = self._clients.get(topic.topic_id)
         if client is None or client.topic is not topic or client.notes:
             if client is not None:
@@ -278,7 +278,9 @@ def _read(
 
 
 def _batches(records: Iterable[Record], bytes_max: int) -> Iterator[list[Record]]:
-    """With offsets from 0 on, as a producer sends them. A record that is too large has a batch of its own."""
+    """Divide records into batches, each with offsets from 0 on, as a producer sends them.
+
+    A record that is too large has a batch of its own."""
     batch: list[Record] = []
     size = RECORD_BATCH_HEADER_SIZE
     for record in records:
@@ -295,7 +297,7 @@ def _batches(records: Iterable[Record], bytes_max: int) -> Iterator[list[Record]
 
 
 def _compression(fetched: Fetched) -> Compression:
-    """That of the first compressed batch. Without it, a message can be larger than the topic allows."""
+    """The codec of the first compressed batch. Without compression, a message can be larger than the topic allows."""
     position, data = 0, fetched.data
     while position + RECORD_BATCH_HEADER_SIZE <= len(data):
         header = read_batch_header(data, position)
@@ -322,7 +324,7 @@ def copy_form(topic: str) -> Html:
 
 
 def progress_section(topic: str, progress: CopyProgress, *, can_change: bool) -> Html:
-    """At the top of the page of the new topic."""
+    """The progress of duplicating a topic, for the top of the new topic's page."""
     source = element("a", progress.source, href=address("topics", progress.source))
     if progress.is_running:
         share = progress.done / progress.total if progress.total else 0

@@ -234,7 +234,9 @@ def _more_partitions(row: TopicRow) -> Html:
 
 
 def _partition_table(view: TopicDetails) -> Html:
-    """Of many partitions, those without a leader or an in-sync replica come first. The others are folded."""
+    """The table of a topic's partitions.
+
+    Of many partitions, those without a leader or an in-sync replica come first. The others are folded."""
     columns = ("Partition", "Leader", "Replicas", "In sync", "#First offset", "#End offset", "#Size")
     row = partial(_partition_row, view.summary.name)
     all_of_them = table(columns, map(row, view.partitions))

@@ -30,7 +30,7 @@ OPEN_STATES = {"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
 
 @dataclass(frozen=True, slots=True)
 class TransactionView:
-    """`started_ms` is None if no transaction is open."""
+    """A transactional id and its state. `started_ms` is None if no transaction is open."""
 
     transactional_id: str
     coordinator: int

@@ -33,7 +33,7 @@ class Visitor:
         return is_allowed(self.services, self._context(ApiKey.METADATA, 0), permission, name)
 
     def require(self, permission: Permission, name: str = CLUSTER_NAME) -> None:
-        """Raises HttpError."""
+        """Raises HttpError if the visitor lacks the permission."""
         try:
             require(self.services, self._context(ApiKey.METADATA, 0), permission, name)
         except KafkaError as error:
