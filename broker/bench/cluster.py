@@ -30,7 +30,7 @@ class BenchError(ClientError):
 
 
 def new_client(bootstrap_servers: str, command_config: str = "", *, timeout_s: float = TIMEOUT_S) -> Client:
-    """`command_config` is a file of client settings, or empty."""
+    """A client for the cluster under test. `command_config` is a file of client settings, or empty."""
     return Client(Bootstrap(parse_addresses(bootstrap_servers), timeout_s, _security(command_config), CLIENT_ID))
 
 
@@ -62,7 +62,9 @@ def security_of_librdkafka(command_config: str) -> dict[str, str]:
 
 
 class EncryptedSocket(ssl.SSLSocket):
-    """Without blocking, it behaves as other sockets do: it raises BlockingIOError, and sends as much as possible."""
+    """A TLS socket.
+
+    Without blocking, it behaves as other sockets do: it raises BlockingIOError, and sends as much as possible."""
 
     def recv(self, size: int = 1024, flags: int = 0) -> bytes:
         try:

@@ -176,7 +176,7 @@ class Interrupt:
 
 
 def _require_writable(outputs: Outputs) -> None:
-    """Checks the paths before the run, which may take hours."""
+    """Check that the output files can be written, before a run that may take hours."""
     for path in filter(None, (outputs.csv_output, outputs.json_output)):
         with open(path, "a"):
             pass

@@ -68,7 +68,7 @@ class ConsumeConnection:
         self.socket.setblocking(False)
 
     def send_fetch(self) -> None:
-        """Never blocks: the request is small, and it is the only one in flight."""
+        """Send the next Fetch request. This never blocks: the request is small, and it is the only one in flight."""
         self.correlation_id += 1
         self.frame.patch(self.correlation_id, self.offsets)
         self.filled, self.size = 0, _SIZE_BYTES
@@ -77,7 +77,9 @@ class ConsumeConnection:
         assert sent == len(self.frame.buffer), "a fetch request fits into an empty socket buffer"
 
     def receive(self) -> bool:
-        """Returns whether the response is complete. Raises ConnectionResetError if the broker closed the connection."""
+        """Read what has arrived.
+
+        Returns whether the response is complete. Raises ConnectionResetError if the broker closed the connection."""
         while True:
             try:
                 # There is only one request in flight, so no data can follow this response.

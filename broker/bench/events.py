@@ -8,7 +8,7 @@ import uuid
 
 from millstream.protocol.records import Header
 
-# The mean size of their values.
+# The mean size of an event's value.
 EVENT_BYTES = 233
 
 _WORDS = (

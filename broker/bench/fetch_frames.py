@@ -126,7 +126,9 @@ class TimestampReader:
         self._identities = IdentityReader()
 
     def read(self, buffer: bytearray | bytes, positions: list[int]) -> list[int]:
-        """Compressed batches are skipped, because decoding them would delay the others."""
+        """The send times of the batches at `positions`.
+
+        Compressed batches are skipped, because decoding them would delay the others."""
         identities = [
             self._identities.read(buffer, start, end)
             for start, end in itertools.pairwise(positions)

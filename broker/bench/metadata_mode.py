@@ -176,7 +176,9 @@ def _prepare_topics(shared: _SharedState, worker: _Worker) -> None:
 
 
 def _warm_up(shared: _SharedState, threads: list[threading.Thread]) -> None:
-    """With --message-count there is no warm-up: all topics count."""
+    """Wait until the warm-up is over, and discard its results.
+
+    With --message-count there is no warm-up: all topics count."""
     if shared.options.message_count:
         return
     until = time.monotonic() + shared.options.warmup_s

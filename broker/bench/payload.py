@@ -41,7 +41,7 @@ KEY_PATTERNS = ("random", "sequential", "fixed")
 PAYLOAD_PATTERNS = ("random", "zeros", "text", "events")
 KEY_BYTES = 16
 
-# Requests are prepared before the run, so the records repeat after these many.
+# The number of distinct events. Requests are prepared before the run, so the records then repeat.
 EVENTS_MAX = 4096
 LINES_MAX = 20_000
 FILE_BYTES_MAX = 16 << 20

@@ -296,7 +296,7 @@ class ProduceLoop:
             self._send(connection)
 
     def _complete_unacknowledged(self, connection: ProduceConnection) -> None:
-        """With acks=0, a request is complete when it was sent."""
+        """Count a request as complete. With acks=0, it is complete when it was sent."""
         connection.answered += 1
         self._in_flight_total -= 1
         self._tally.latencies_us.append((now_ns() - connection.sent_at.popleft()) // 1000)

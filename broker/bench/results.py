@@ -164,7 +164,7 @@ class BenchResult:
         return row
 
     def as_json(self) -> dict[str, Any]:
-        """It begins with what was measured."""
+        """The result as a JSON object. It begins with what was measured."""
         fields = {"version": __version__, "target": None, **asdict(self)}
         fields["success_rate_pct"] = self.success_rate_pct
         fields["warnings"] = self.warnings

@@ -41,7 +41,7 @@ FILL_TIMEOUT_S = 3600.0
 
 @dataclass(slots=True)
 class ProduceResult:
-    """`verification` is None with --no-validate."""
+    """The result of a produce run. `verification` is None with --no-validate."""
 
     load: LoadResult
     verification: Verification | None
@@ -90,7 +90,9 @@ def _run(client: Client, options: BenchOptions, observer: Observer, should_stop:
 
 
 def require_topic(client: Client, topic: str) -> None:
-    """Consume mode does not create the topic, so a missing one is an error."""
+    """Wait for the leaders of an existing topic.
+
+    Consume mode does not create the topic, so a missing one is an error."""
     if client.metadata([topic]).topics[0].error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         raise BenchError(f"topic {topic} does not exist; write to it with --mode produce, or remove --topic")
     wait_for_leaders(client, topic)

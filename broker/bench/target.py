@@ -31,7 +31,9 @@ Settings = Mapping[str, str | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Target:
-    """None means unknown. The protocol has no request for a broker's release; `metadata_version` comes closest."""
+    """The cluster and topic under test.
+
+    None means unknown. The protocol has no request for a broker's release; `metadata_version` comes closest."""
 
     is_millstream: bool | None
     metadata_version: int | None
@@ -82,7 +84,9 @@ def durability_of(broker: Settings, topic: Settings) -> str:
 
 
 def _settings(client: Client, kind: ResourceType, name: str, keys: list[str]) -> Settings:
-    """Empty if the broker lacks the API, or the user the permission. A benchmark needs neither."""
+    """Some settings of a resource.
+
+    Empty if the broker lacks the API, or the user the permission. A benchmark needs neither."""
     try:
         return {config.name: config.value for config in describe_configs(client, kind, name, keys=keys)}
     except (ClientError, KafkaError):

@@ -44,7 +44,7 @@ class TopicWishes:
 
 @dataclass(frozen=True, slots=True)
 class ChosenTopic:
-    """`options` have its name and size."""
+    """The topic of a run. `options` have its name and size."""
 
     options: BenchOptions
     is_new: bool
@@ -80,7 +80,9 @@ def topic_for_run(
 
 
 def _sized_for_cluster(client: Client, options: BenchOptions, wishes: TopicWishes) -> BenchOptions:
-    """Every broker leads as many partitions as one request has."""
+    """The options with the topic's size filled in.
+
+    By default, every broker leads as many partitions as one request has."""
     brokers = len(client.retry(client.brokers))
     replicas = CLUSTER_DEFAULT if wishes.replicas is None else wishes.replicas
     newest_version = client.any().api_versions.get(ApiKey.CREATE_TOPICS, (0, 0))[1]
@@ -96,7 +98,9 @@ def _exists(client: Client, topic: str) -> bool:
 
 
 def _create_temporary(client: Client, options: BenchOptions, own: list[str]) -> BenchOptions:
-    """Returns the options with the name of the new topic. `own` has the name as soon as the topic may exist."""
+    """Create the topic of this run.
+
+    Returns the options with the name of the new topic. `own` has the name as soon as the topic may exist."""
     unique = dataclasses.replace(options, topic=f"{options.topic}-{os.urandom(3).hex()}")
     own.append(unique.topic)
     try:

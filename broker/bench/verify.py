@@ -244,7 +244,9 @@ def verify(
 
 
 def _wait_for_replicas(client: Client, topic: str, partitions: Iterable[int]) -> None:
-    """Records that wait for a slow follower are not lost. Raises KafkaError if they wait for too long."""
+    """Wait until all records in these partitions are committed.
+
+    Records that wait for a slow follower are not lost. Raises KafkaError if they wait for too long."""
     if ApiKey.OFFSET_FOR_LEADER_EPOCH in client.retry(client.any).api_versions:
         for partition in partitions:
             committed_end(client, (topic, partition))
