@@ -63,7 +63,7 @@ _PATTERNS = {
 
 
 def _parse_operation(text: str) -> Operation:
-    """As in Kafka's tool, `DescribeConfigs` and `describe-configs` are equal."""
+    """Parse the name of an operation. As in Kafka's tool, `DescribeConfigs` and `describe-configs` are equal."""
     letters = text.replace("-", "").replace("_", "").upper()
     for operation in Operation:
         if operation.name.replace("_", "") == letters:
@@ -250,5 +250,5 @@ def _filters(
 
 
 def _unique(rows: Iterable[Row]) -> list[Row]:
-    """Several filters may find the same entry."""
+    """The rows without duplicates. Several filters may find the same entry."""
     return [dict(row) for row in dict.fromkeys(tuple(row.items()) for row in rows)]

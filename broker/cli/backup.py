@@ -1,4 +1,4 @@
-"""`millstream backup`, `restore` and `recover`: copies of a node's data directory, and what is left of one."""
+"""`millstream backup`, `restore` and `recover`: back up a node's data directory, restore it, or save what is left."""
 
 from __future__ import annotations
 

@@ -89,7 +89,7 @@ class Console:
                 return
 
     def _run_typed_commands(self) -> bool:
-        """Returns whether `quit` was typed."""
+        """Run the commands that were typed on the terminal. Returns whether `quit` was typed."""
         lines = self._screen.read_lines()
         if lines is None:
             self._reads_terminal = False

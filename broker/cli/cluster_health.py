@@ -36,7 +36,9 @@ class Health:
     findings: list[Finding]
 
     def as_json(self) -> dict[str, object]:
-        """`findings` has everything. The lists are older, and name each partition under its worst problem."""
+        """The health as a JSON object.
+
+        `findings` has everything. The lists are older, and name each partition under its worst problem."""
         return {
             "healthy": not self.findings,
             "cluster_id": self.cluster_id,
@@ -70,7 +72,9 @@ def _as_json(finding: Finding) -> dict[str, object]:
 
 
 def check_health(client: Client) -> Health:
-    """Raises KafkaError, for example without the permission to describe the cluster."""
+    """Collect the findings of a cluster.
+
+    Raises KafkaError, for example without the permission to describe the cluster."""
     metadata = client.retry(lambda: client.metadata(None))
     described = _describe_cluster(client)
     fenced = _fenced(described)
@@ -95,7 +99,9 @@ def fenced_brokers(client: Client) -> set[int]:
 
 
 def _describe_cluster(client: Client, *, health: bool = True) -> DescribeClusterResponse | None:
-    """Returns None if the broker is older than Kafka 4.0, which does not list fenced brokers."""
+    """Describe the cluster, including its fenced brokers.
+
+    Returns None if the broker is older than Kafka 4.0, which does not list fenced brokers."""
     low, high = client.any().api_versions.get(ApiKey.DESCRIBE_CLUSTER, (0, 0))
     if not low <= FENCED_BROKERS_MIN_VERSION <= high:
         return None
@@ -142,7 +148,7 @@ def _image(client: Client, metadata: MetadataResponse, fenced: set[int], *, has_
 
 
 def _quorum(client: Client, metadata: MetadataResponse) -> QuorumState | None:
-    """None if no controller is active."""
+    """The state of the controller quorum. None if no controller is active."""
     if metadata.controller_id < 0:
         return None
     if ApiKey.DESCRIBE_QUORUM not in client.any().api_versions:

@@ -146,7 +146,9 @@ def _node_table(state: ClusterState) -> Table:
 def _most_important(
     partitions: list[PartitionState], rows_max: int
 ) -> tuple[list[PartitionState], list[PartitionState]]:
-    """Those to show, and the others. If some must be hidden, those without a leader or with a small ISR come first."""
+    """The partitions to show, and those to hide.
+
+    If some must be hidden, those without a leader or with a small ISR come first."""
     if len(partitions) > rows_max:
         partitions = sorted(partitions, key=lambda partition: partition.is_fully_replicated)
     return partitions[:rows_max], partitions[rows_max:]

@@ -31,7 +31,9 @@ class PartitionState:
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """`problem` is the reason if no broker could be queried; then only `nodes` is filled in.
+    """The nodes and partitions of a local cluster at one moment.
+
+    `problem` is the reason if no broker could be queried; then only `nodes` is filled in.
 
     `internal` are the partitions of topics such as __consumer_offsets, and `partitions` all others."""
 
@@ -83,7 +85,7 @@ def _end_offsets(client: Client, topics: list[MetadataResponseTopic]) -> dict[To
 
 
 def _partitions(topics: list[MetadataResponseTopic], ends: dict[TopicPartition, int]) -> list[PartitionState]:
-    """Sorted by topic."""
+    """The state of each partition of these topics, sorted by topic."""
     return [
         PartitionState(
             topic.name or "",

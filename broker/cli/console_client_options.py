@@ -86,7 +86,9 @@ def _require_registry(arguments: Sequence[str], option: str) -> None:
 
 
 def _refuse_template(arguments: Sequence[str]) -> None:
-    """Our -f means --file, and the name of a file can have a percent sign too."""
+    """Refuse an input template as rpk has it.
+
+    Our -f means --file, and the name of a file can have a percent sign too."""
     for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
         option, has_value, value = argument.partition("=")
         template = value if has_value else following

@@ -145,7 +145,7 @@ def _decoder(client: Client, schema_registry: str | None) -> Decode:
 
 
 def _line_formatter(kind: Format | Template, key_separator: str, decode: Decode) -> Formatter:
-    """With a newline at the end, unless a template has its own."""
+    """The formatter for one record. It adds a newline at the end, unless a template has its own."""
     text_of = formatter(kind, key_separator, decode=decode, for_terminal=sys.stdout.isatty())
     return text_of if isinstance(kind, Template) else lambda *record: text_of(*record) + b"\n"
 

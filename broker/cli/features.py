@@ -29,7 +29,9 @@ Execute = Annotated[
 
 @dataclass(slots=True)
 class Feature:
-    """`level` is that of the cluster. All brokers support the levels from `lowest` to `newest`."""
+    """A feature and its levels.
+
+    `level` is that of the cluster. All brokers support the levels from `lowest` to `newest`."""
 
     feature: str
     level: int

@@ -18,7 +18,7 @@ _PROTOCOLS = ("", "consumer")
 
 
 def chosen_groups(client: Client, names: list[str] | None, *, all_groups: bool) -> list[str]:
-    """Raises ClientError if there is none."""
+    """The named groups, or with `all_groups` all consumer groups. Raises ClientError if there is none."""
     if bool(names) == all_groups:
         raise typer.BadParameter("name groups, or give --all-groups")
     if names:

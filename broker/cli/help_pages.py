@@ -159,7 +159,7 @@ def _explanation(parameter: Any) -> str:
 
 
 def _default_text(parameter: Any) -> str:
-    """Empty if there is nothing to say."""
+    """The default value of a parameter, as the help shows it. Empty if there is none to show."""
     default = parameter.default
     if parameter.secondary_opts and isinstance(default, bool):
         return str((parameter.opts if default else parameter.secondary_opts)[0])

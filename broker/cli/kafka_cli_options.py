@@ -96,7 +96,7 @@ def _producer_properties(properties: Properties) -> list[str]:
     return arguments
 
 
-# Of Confluent's kafka-avro-console-producer.
+# The properties of Confluent's kafka-avro-console-producer, and our options for them.
 _SCHEMA_PROPERTIES = {
     "schema.registry.url": "--schema-registry",
     "value.schema.id": "--schema-id",

@@ -35,9 +35,9 @@ _CONFIG_ENTITIES = {
     "groups": "group",
     "client-metrics": "client-metrics",
 }
-# Names of loggers are settings, too.
+# Matches the name of a setting. Names of loggers are settings, too.
 _SETTING_NAME = re.compile(r"[\w.$-]{1,500}")
-# Between settings, but not inside of brackets: a=1,b=[2,3]
+# Matches the commas between settings, but not those inside of brackets: a=1,b=[2,3]
 _COMMA = re.compile(r",(?![^\[]*\])")
 
 
@@ -87,7 +87,7 @@ def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list
 
 
 def _in_file(path: str) -> Iterable[tuple[str, str]]:
-    """As in Kafka, brackets around a list are optional."""
+    """The settings in a properties file. As in Kafka, brackets around a list are optional."""
     settings = read_properties_file(path)
     for key, value in settings.items():
         if not _SETTING_NAME.fullmatch(key):

@@ -16,7 +16,9 @@ REFUSED_LINES_SHOWN = 10
 
 
 class LineImport:
-    """`headers` are added to every record. The first `skip` lines were written by a former import."""
+    """Sends lines to a producer.
+
+    `headers` are added to every record. The first `skip` lines were written by a former import."""
 
     def __init__(self, producer: Producer, parse: LineParser, *, headers: Sequence[Header], skip: int) -> None:
         self._producer = producer

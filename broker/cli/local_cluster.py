@@ -401,7 +401,9 @@ def _close_all_except(*kept: int) -> None:
 
 
 def _resume_when_parent_exits() -> None:
-    """A paused node could not shut down when its parent has exited. Only Linux can send a signal then."""
+    """Ask for SIGCONT when the parent exits.
+
+    A paused node could not shut down when its parent has exited. Only Linux can send a signal then."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGCONT)
 

@@ -66,7 +66,9 @@ class ReservedPorts:
         return port
 
     def hand_over(self) -> None:
-        """Call it before nodes start. Only Linux lets a node listen on a port that is bound here."""
+        """Release the ports, except on Linux.
+
+        Call it before nodes start: only Linux lets them listen on a port that is bound here."""
         if sys.platform != "linux":
             self.close()
 
@@ -113,7 +115,7 @@ class HttpPorts:
         self._ports[key] = [reserved.reserve(port, f"give the first node another {key}") for port in wanted]
 
     def settings_of(self, index: int) -> dict[str, str]:
-        """`index` is the place of the node in the cluster."""
+        """The port settings of one node. `index` is the place of the node in the cluster."""
         return {key: str(ports[index]) for key, ports in self._ports.items()}
 
     @property

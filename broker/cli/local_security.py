@@ -28,7 +28,7 @@ PASSWORD_BYTES = 15
 
 
 class LocalSecurity:
-    """A restarted cluster keeps its certificates and passwords."""
+    """The security files of a local cluster. A restarted cluster keeps its certificates and passwords."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = (directory / "security").resolve()

@@ -88,7 +88,7 @@ def dump_path(path: str, *, records: bool) -> Iterator[Item]:
 
 
 def _content(path: str) -> Buffer:
-    """Memory-mapped, because a segment may be larger than the memory."""
+    """The bytes of a file. They are memory-mapped, because a segment may be larger than the memory."""
     with open(path, "rb") as file:
         if not os.path.getsize(path):
             return b""  # an empty file cannot be mapped
@@ -112,7 +112,7 @@ def _share_state(found: Item | Record) -> Item:
 
 
 def _decoded(found: Item | Record, dump_record: Callable[[bytes, bytes | None], Item]) -> Item:
-    """A record of an internal topic."""
+    """The decoded fields of a record of an internal topic."""
     from millstream.protocol.errors import ProtocolError
 
     if not isinstance(found, Record) or found.key is None:
@@ -162,7 +162,9 @@ def _metadata_snapshot(path: str) -> Iterator[Item]:
 
 
 def _metadata_record(record: object) -> Item:
-    """Passwords and the keys of users are hidden, because dumps are attached to bug reports."""
+    """The fields of a metadata record.
+
+    Passwords and the keys of users are hidden, because dumps are attached to bug reports."""
     import msgspec
 
     from millstream.broker.metadata import ConfigRecord

@@ -1,4 +1,4 @@
-"""`millstream mirrors`: copy topics from another cluster, watch the copies, and make them ordinary topics."""
+"""`millstream mirrors`: copy topics from another cluster, watch the mirrored topics, and make them ordinary."""
 
 from __future__ import annotations
 

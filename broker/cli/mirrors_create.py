@@ -189,7 +189,7 @@ def _source_settings(path: str | None) -> dict[str, str]:
 
 
 def _registry_settings(url: str | None) -> dict[str, str]:
-    """The login is a setting of its own, because addresses are shown."""
+    """The mirror's settings for a schema registry. The login is a setting of its own, because addresses are shown."""
     if url is None:
         return {}
     logins, addresses = [], []

@@ -26,10 +26,10 @@ Offsets = dict[tuple[str, int], int]
 
 
 def copy_once(client: Client, name: str, created: Outcome) -> None:
-    """Wait until the copies have what the source had at the beginning. Then make them ordinary topics, and delete the
-    mirror.
+    """Wait until the mirrored topics have what the source had at the beginning. Then make them ordinary topics, and
+    delete the mirror.
 
-    Raises ClientError if a copy has failed. The mirror then stays, and its status says more."""
+    Raises ClientError if a mirrored topic has failed. The mirror then stays, and its status says more."""
     for refusal in created.refusals:
         say(f"Not copied: {refusal}")
     if not created.topics:
@@ -68,7 +68,7 @@ def _wait_for_ends(client: Client, name: str) -> Offsets:
 
 
 def _progress(client: Client, name: str) -> dict[tuple[str, int], tuple[int, int]]:
-    """The end of each copy, and that of its source. Raises ClientError if one has failed."""
+    """The end of each mirrored partition, and that of its source. Raises ClientError if one has failed."""
     found = {}
     for topic in describe_mirror(client, name).topics:
         for partition in topic.partitions:

@@ -1,4 +1,4 @@
-"""`millstream mirrors sync`, `promote`, `failover` and `copy-late`: let clients move to the copies."""
+"""`millstream mirrors sync`, `promote`, `failover` and `copy-late`: let clients move to the mirrored topics."""
 
 from __future__ import annotations
 
@@ -180,7 +180,9 @@ def _say_writable(topics: Sequence[str], messages: Sequence[str]) -> None:
 
 
 def wait_until_writable(client: Client, name: str, topics: list[str]) -> None:
-    """Raises ClientError if it takes longer than the timeout of the client."""
+    """Wait until these mirrored topics accept writes.
+
+    Raises ClientError if it takes longer than the timeout of the client."""
     deadline = time.monotonic() + client.timeout_ms / 1000
     while True:
         waiting = [

@@ -1,4 +1,4 @@
-"""`millstream mirrors list` and `status`: how far the copies are, and what they lack."""
+"""`millstream mirrors list` and `status`: how far the mirrored topics are, and what they lack."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def list_all(client: Client, as_json: Json = False) -> None:
 
 
 def _late_problem(status: MirrorStatus) -> str | None:
-    """As the last refresh has found."""
+    """A message about records that the source got after the promotion, if the last refresh has found any."""
     return next((f"{LATE}: {each.name}: {each.why}" for each in status.skipped if each.kind == LATE), None)
 
 
@@ -72,7 +72,7 @@ def _has_failed(topic: TopicStatus) -> bool:
 
 
 def _total_lag(status: MirrorStatus) -> int | None:
-    """None if the lag of a partition is not known."""
+    """The sum of the lags of all mirrored partitions. None if the lag of a partition is not known."""
     lags = [partition.lag for topic in status.topics for partition in topic.partitions if topic.state != STOPPED]
     return None if None in lags else sum(lag for lag in lags if lag is not None)
 
@@ -115,7 +115,9 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
 
 
 def _add_late_records(client: Client, found: MirrorStatus, topics: str) -> list[str]:
-    """The last refresh can be a minute old, and people delete the source next. Returns what could not be checked."""
+    """Check now for records that the source got after the promotion, and add them to `found`.
+
+    The last refresh can be a minute old, and people delete the source next. Returns what could not be checked."""
     if not any(topic.state == STOPPED for topic in found.topics):
         return []
     outcome = compare_with_source(client, ChangeTopics(found.name, "compare-briefly", topics))

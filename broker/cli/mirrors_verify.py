@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from millstream.broker.mirrors.settings import MirrorSettings
     from millstream.broker.mirrors.verify import Report
 
-# Those of a mirror that say how to log in. Its status hides their secrets.
+# Prefixes of the settings of a mirror that say how to log in. Its status hides their secrets.
 _LOGIN = ("security.protocol", "sasl.", "ssl.", "schema.registry.basic.")
 
 
@@ -124,7 +124,7 @@ def _compare(
 
 
 def _originals(status: MirrorStatus, settings: MirrorSettings, source: Client, target: Client) -> list[str]:
-    """The topics of the source that must have a copy: not those that came from the other side."""
+    """The topics of the source that must be mirrored: not those that came from the other side."""
     copies, target_id = copied_topics(source) or {}, target.metadata([]).cluster_id
     if settings.mirror_direction == "out":
         left_out = set(copies)
@@ -138,7 +138,7 @@ def _originals(status: MirrorStatus, settings: MirrorSettings, source: Client, t
 
 
 def _copied_from(status: MirrorStatus, settings: MirrorSettings) -> set[str]:
-    """Also topics that the source does not show any more."""
+    """The source's names of all mirrored topics, also of those that the source does not show any more."""
     is_incoming = settings.mirror_direction == "in"
     return {settings.source_name(topic.name) for topic in status.topics if is_incoming}
 

@@ -18,7 +18,7 @@ class LineFormatter(logging.Formatter):
 
 
 def log_to_stderr(level: str, process: str = "") -> None:
-    """`process` is part of each line, if several processes write to the same log."""
+    """Send the log to standard error. `process` is part of each line, if several processes write to the same log."""
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(
         LineFormatter(f"%(asctime)s %(levelname)-7s {process and f'[{process}] '}%(name)s: %(message)s")

@@ -18,7 +18,7 @@ from millstream.protocol.primitives import STRING_SIZE_MAX
 
 DELIMITERS = (",", ";", "\t")
 HEADING = ["topic", "partition", "offset"]
-# A longer name cannot be sent.
+# The limit of a line, because a longer name cannot be sent.
 LINE_BYTES_MAX = STRING_SIZE_MAX
 
 _LINE_BREAK = re.compile(r"\r\n|\r|\n")
@@ -29,7 +29,9 @@ GroupOffsets = dict[str | None, dict[TopicPartition, int]]
 
 
 def line_of(group: str | None, partition: TopicPartition, offset: int) -> str:
-    """Without quotation marks: the names of topics need none. Kafka's tool quotes the names of some groups."""
+    """The CSV line for one offset.
+
+    Names of topics need no quotation marks. As in Kafka's tool, some names of groups get them."""
     names = [partition[0]] if group is None else [group, partition[0]]
     return ",".join([*map(_quoted, names), str(partition[1]), str(offset)])
 
@@ -39,7 +41,7 @@ def _quoted(name: str) -> str:
 
 
 def offsets_of(group: str, offsets: GroupOffsets) -> Mapping[TopicPartition, int]:
-    """Empty if there are none."""
+    """The offsets that a file has for this group. Empty if there are none."""
     # An exported name has escapes for characters that do not print.
     return offsets.get(group) or offsets.get(plain_text(group)) or offsets.get(None, {})
 
@@ -68,13 +70,13 @@ def read_group_offsets(path: str) -> GroupOffsets:
 
 
 def _delimiter(lines: Sequence[str]) -> str:
-    """In many countries, spreadsheets write semicolons into CSV files."""
+    """Detect the delimiter of a CSV file. In many countries, spreadsheets write semicolons into CSV files."""
     first = [line for line in lines if line.strip("".join(DELIMITERS) + " ")][:2]  # one may be the heading
     return next((each for each in DELIMITERS if any(_is_offset(_fields(line, each)) for line in first)), ",")
 
 
 def _fields(line: str, delimiter: str) -> list[str]:
-    """Without the empty columns that spreadsheets add at the end."""
+    """The fields of a CSV line, without the empty columns that spreadsheets add at the end."""
     fields = next(csv.reader([line], delimiter=delimiter, skipinitialspace=True), [])
     while fields and not fields[-1].strip():
         fields.pop()

@@ -27,7 +27,7 @@ NodeId = Annotated[int, typer.Argument(metavar="NODE", help="Id of the node.")]
 NamedPartitions = Annotated[
     list[str], typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions.")
 ]
-# For commands that already have arguments.
+# Topics as an option, for commands that already have arguments.
 TOPIC_OPTION = typer.Option(
     "--topic", "-t", metavar="TOPIC[:PARTITION,...]", help="Topic, or some of its partitions. Can be repeated."
 )

@@ -77,7 +77,7 @@ def make_moves(client: Client, moves: Sequence[Move], *, throttle: int | None) -
 
 
 def start_moves(client: Client, moves: Sequence[Move], *, throttle: int | None) -> None:
-    """`throttle` is the limit for each node, in bytes per second."""
+    """Start the moves without waiting for them. `throttle` is the limit for each node, in bytes per second."""
     if throttle is not None:
         for (kind, name), settings in throttle_settings(moves, client.brokers(), throttle).items():
             alter_configs(client, kind, name, Alterations(set=settings), validate_only=False)

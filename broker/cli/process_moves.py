@@ -42,7 +42,7 @@ POLL_S = 0.5
 PLANS_MAX = 20
 # Smaller partitions move first, and without a throttle: they are where they belong after a moment.
 SMALL_BYTES = 10_000_000
-# For each node, in bytes per second. Clients need the disk and the processor at the same time.
+# The limit of moves for each node, in bytes per second. Clients need the disk and the processor at the same time.
 THROTTLE = 50_000_000
 # The journal of a process has the records that it has received, too. A checkpoint comes before it is larger than this.
 JOURNAL_BYTES_MAX = 256 * 1024 * 1024
@@ -120,7 +120,7 @@ def without_nodes(
 
 
 def spread(assignments: Assignments, nodes: Sequence[int]) -> dict[TopicPartition, list[int]]:
-    """The same, with equal shares of each topic on `nodes`, and equal shares of their leaders."""
+    """New assignments with equal shares of each topic on `nodes`, and equal shares of their leaders."""
     after = {key: list(replicas) for key, replicas in assignments.items()}
     for leads in (True, False):
         of_kind = {key: replicas for key, replicas in after.items() if (replicas[0] in nodes) is leads}
@@ -167,7 +167,7 @@ class SharedDisk:
 
 
 def _move_in_rounds(client: Client, moves: Sequence[Move], disk: SharedDisk) -> None:
-    """Raises ClientError if the disk has no room for the rest."""
+    """Make the moves, as many at a time as fit on the disk. Raises ClientError if the disk has no room for the rest."""
     sizes = full_sizes(replica_sizes(client))
     small = [move for move in moves if sizes.get((move.topic, move.partition), 0) <= SMALL_BYTES]
     large = [move for move in moves if sizes.get((move.topic, move.partition), 0) > SMALL_BYTES]

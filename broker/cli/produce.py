@@ -24,7 +24,8 @@ from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.records import Compression
 
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
-# A character can have six bytes in JSON. Few records are compressed to less than a hundredth.
+# How many times longer than the largest message a line may be. A character can have six bytes in JSON. Few records are
+# compressed to less than a hundredth.
 LINE_FACTOR = 6
 COMPRESSED_LINE_FACTOR = 100
 
@@ -67,7 +68,7 @@ def _schema_options(
         ),
     ] = None,
 ) -> Schemas | None:
-    """None if the records have no schema."""
+    """The options about schemas. None if the records have no schema."""
     if schema_registry:
         return Schemas(schema_registry, schema_id, key_schema_id)
     if schema_id is not None or key_schema_id is not None:

@@ -176,7 +176,9 @@ def _find(replicas: list[ReplicaState], node_id: int) -> ReplicaState | None:
 
 
 def _require_majority_without(quorum: Quorum, node: int) -> None:
-    """Without a majority, no controller could become active, and the change could not be undone."""
+    """Raises ClientError unless a majority of the other voters is up to date.
+
+    Without a majority, no controller could become active, and the change could not be undone."""
     others = [replica for replica in quorum.state.current_voters if replica.replica_id != node]
     if not others:
         raise ClientError(f"node {node} is the only voter: add another controller first")

@@ -124,7 +124,7 @@ def _alter(client: Client, entity: Entity, changes: Mapping[str, float | None]) 
 
 
 def _items(arguments: Sequence[str]) -> list[str]:
-    """As in Kafka's tool, commas may separate the items."""
+    """Split arguments into items. As in Kafka's tool, commas may separate the items."""
     return [item.strip() for argument in arguments for item in argument.split(",") if item.strip()]
 
 

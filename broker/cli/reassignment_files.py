@@ -54,7 +54,7 @@ def read_directories(path: str) -> dict[int, set[str]]:
 
 
 def _directories(one: Mapping[str, Any]) -> Sequence[Any] | None:
-    """None if the file names no directories."""
+    """The `log_dirs` of one partition in the file, or None if it names none."""
     directories = one.get("log_dirs")
     return directories if directories is None or isinstance(directories, list) else [directories]
 

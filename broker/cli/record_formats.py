@@ -75,7 +75,7 @@ def formatter(
 
 
 def _for_terminal(data: bytes) -> bytes:
-    """Line breaks and tabs stay."""
+    """The data with escapes for what would change the terminal. Line breaks and tabs stay."""
     text = data.decode("utf-8", "backslashreplace")
     return text.encode() if text.isprintable() else _LINE_PARTS.sub(lambda part: plain_text(part[0]), text).encode()
 
@@ -90,7 +90,7 @@ _ESCAPES = {b"n": b"\n", b"t": b"\t", b"r": b"\r", b"0": b"\0", b"\\": b"\\"}
 
 
 def _template(text: str, content: Callable[[Record, Side], bytes], shown: Callable[[bytes | None], bytes]) -> Formatter:
-    """The letters are those of kcat, and %v from rpk."""
+    """The formatter for a template. The letters are those of kcat, and %v from rpk."""
     fields: dict[bytes, Formatter] = {
         b"s": lambda topic, partition, record: content(record, "value"),
         b"v": lambda topic, partition, record: content(record, "value"),

@@ -87,7 +87,9 @@ def _show_plan(letters: DeadLetterQueue, chosen: Sequence[DeadLetter], *, empty:
 
 
 def _give_back(letters: DeadLetterQueue, chosen: Iterator[DeadLetter], group: str, *, as_json: bool) -> None:
-    """Raises ClientError if a record was refused, after all others are back."""
+    """Give the letters back, and print the result.
+
+    Raises ClientError if a record was refused, after all others are back."""
     with progress_bar("Giving back", total=None) as advance:
         outcome = letters.give_back(chosen, advance)
     refused = [_row(letter) | {"problem": problem} for letter, problem in outcome.refused]

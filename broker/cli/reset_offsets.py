@@ -114,7 +114,9 @@ def reset_offsets(
 
 
 def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool) -> None:
-    """Stored offsets have topics of their own. Otherwise, the user has to name them."""
+    """Check the options that choose topics.
+
+    Stored offsets have topics of their own. Otherwise, the user has to name them."""
     if target.file is None and target.group is None:
         if bool(topics) == all_topics:
             raise typer.BadParameter("give either --topic or --all-topics")
@@ -139,7 +141,9 @@ def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOf
 
 
 def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) -> None:
-    """A new cluster, for example, does not have the groups of a file yet."""
+    """Report the groups of a file that are left out.
+
+    A new cluster, for example, does not have the groups of a file yet."""
     known = {name for group in chosen for name in (group, plain_text(group))}
     missing = [group for group in stored if group is not None and group not in known]
     if missing:
@@ -148,7 +152,9 @@ def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) 
 
 
 def _by_rule(client: Client, group: str, target: Target, topics: list[str] | None, *, share: bool) -> Reset:
-    """Without `topics`, reset all partitions that the group has read."""
+    """The new offsets of a group by the target's rule.
+
+    Without `topics`, reset all partitions that the group has read."""
     present = _progress(client, group, share=share)
     partitions = named_partitions(client, topics) if topics else sorted(present.partitions)
     if not partitions:
@@ -180,7 +186,7 @@ def _commit(client: Client, resets: Sequence[Reset]) -> None:
 
 
 def _show(resets: Sequence[Reset], *, is_one: bool, export: bool, executed: bool, as_json: bool) -> None:
-    """With `is_one`, the group is not named: the user has done that."""
+    """Print the new offsets. With `is_one`, the group is not named: the user has done that."""
     if export:
         show(*(line_of(None if is_one else each.group, *one) for each in resets for one in each.after.items()))
     elif as_json:
@@ -194,7 +200,9 @@ def _show(resets: Sequence[Reset], *, is_one: bool, export: bool, executed: bool
 
 
 def _require_no_members(client: Client, group: str) -> None:
-    """Members would overwrite the new offsets with their next commit. The group may also not exist yet."""
+    """Raises ClientError if the group has members.
+
+    Members would overwrite the new offsets with their next commit. The group may also not exist yet."""
     try:
         description = describe_group(client, group)
     except KafkaError as error:

@@ -26,7 +26,7 @@ class ValueDecoder:
         self._reasons = Reasons()
 
     def __call__(self, record: Record, side: Side) -> Decoded | None:
-        """None if the data is not decoded. Raises ClientError."""
+        """Decode the key or value of a record. None if the data is not decoded. Raises ClientError."""
         data = framed(data_of(record, side), record.headers, side)
         if data is None:
             return None

@@ -224,7 +224,7 @@ def registry_text(config: BrokerConfig, address: str, *, in_container: bool) -> 
 
 
 def _if_published(address: str) -> str:
-    """A container cannot know which of its ports are published."""
+    """The words "if port N is published". A container cannot know which of its ports are."""
     return f"if port {address.rpartition(':')[2]} is published"
 
 

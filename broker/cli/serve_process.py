@@ -77,8 +77,10 @@ def _run(
 
 
 def _ignore_stop_signals(first: signal.Signals) -> None:
-    """Another signal would end this process like `kill -9`. Service managers may send one to all processes, in addition
-    to that of the supervisor."""
+    """Ignore SIGTERM and SIGINT after the first one.
+
+    Another signal would end this process like `kill -9`. Service managers may send one to all processes, in addition to
+    that of the supervisor."""
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, signal.SIG_IGN)
 

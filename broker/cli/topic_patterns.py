@@ -20,7 +20,7 @@ Matching = Annotated[
     typer.Option("--matching", metavar="REGEX", help="Topics whose whole name matches this regular expression."),
 ]
 
-# `offsets` accepts partitions after the name.
+# Matches a topic name that is no pattern. `offsets` accepts partitions after the name.
 _NAME = re.compile(r"[a-zA-Z0-9._-]*(:[0-9,]*)?")
 # Kafka's tools accept lists such as `orders, payments`. The comma of a repetition such as {1,3} is none of these.
 _LIST_COMMA = re.compile(r",(?![0-9]*\})")

@@ -210,7 +210,9 @@ def _partition_rows(topic: MetadataResponseTopic) -> list[dict[str, object]]:
 
 
 def _add_first_offsets(client: Client, topic: str, rows: list[dict[str, object]]) -> None:
-    """With tiered storage, the records between the two offsets are only in the object store."""
+    """Add the earliest and the earliest local offset to each row.
+
+    With tiered storage, the records between them are only in the object store."""
     partitions = {(topic, int(str(row["partition"]))): row for row in rows if row["leader"] != NO_LEADER}
     try:
         earliest, earliest_local = [list_offsets(client, partitions, time) for time in (EARLIEST, EARLIEST_LOCAL)]

@@ -179,7 +179,7 @@ def _read_password(user: str) -> str:
 
 
 def _as_text(data: bytes) -> str:
-    """A file is usually UTF-8, also on a system with another encoding. Raises TextFileError."""
+    """Decode the input. A file is usually UTF-8, also on a system with another encoding. Raises TextFileError."""
     try:
         return decode_text(data)
     except TextFileError:
