@@ -66,7 +66,7 @@ def acls_for(
     operations: Iterable[Operation],
     pattern: PatternType,
 ) -> list[Acl]:
-    """An entry for each combination. The cluster has only a literal name."""
+    """An entry for each combination of subject, resource and operation. The cluster has only a literal name."""
     return [
         Acl(
             resource,

@@ -250,7 +250,9 @@ class Client:
         return list(groups.values())
 
     def with_leader(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
-        """Those that have a leader now. A request about another partition would wait for one until the timeout."""
+        """The partitions that have a leader now.
+
+        A request about another partition would wait for one until the timeout."""
         wanted = list(partitions)
         if not wanted:
             return []
@@ -259,7 +261,7 @@ class Client:
         return [one for one in wanted if one in led]
 
     def unreachable(self, led: Iterable[TopicPartition]) -> dict[TopicPartition, str]:
-        """Those of a result of `with_leader` whose leader accepts no connection, and why.
+        """The partitions whose leader accepts no connection, and why. `led` is a result of `with_leader`.
 
         A leader behind a firewall takes until the timeout to fail. So it is not tried at each call."""
         leaders = {one: self._brokers.get(self._leaders.get(one, -1)) for one in led}

@@ -50,7 +50,7 @@ class Log:
         return list_offsets(self.client, [self.partition], LATEST, read_committed=True)[self.partition].offset
 
     def records(self, start: int, end: int) -> Iterator[Record]:
-        """`end` must not be after the last stable offset."""
+        """The committed records from `start` to `end`. `end` must not be after the last stable offset."""
         size_bytes = min(PARTITION_BYTES, max(1, end - start) * BYTES_PER_OFFSET)
         progress = Progress({self.partition: start}, {self.partition: end}, True, size_bytes)
         for _, records in consume(self.client, progress):
@@ -65,7 +65,7 @@ class Log:
         return progress.fetched_bytes >= size_bytes
 
     def record_at(self, offset: int) -> Record | None:
-        """None if no committed record has this offset."""
+        """The committed record at this offset, or None if there is none."""
         return next(self.records(offset, offset + 1), None) if self.start() <= offset < self.end() else None
 
     def last_record(self, start: int, end: int) -> Record | None:
@@ -95,7 +95,7 @@ class ProducedCopies:
         self.has_append_time: bool | None = None
 
     def match(self, record: Record, copy: Record) -> bool:
-        """Raises ClientError or KafkaError."""
+        """Whether `copy` is `record` as a producer wrote it again. Raises ClientError or KafkaError."""
         if (record.key, record.value, record.headers) != (copy.key, copy.value, copy.headers):
             return False
         if record.timestamp != copy.timestamp and self.has_append_time is None:
@@ -135,7 +135,7 @@ def batches_agree(one: Buffer, other: Buffer, end: int) -> bool | None:
 
 
 def _first_batch(data: Buffer, end: int) -> tuple[int, int] | None:
-    """Its offset and checksum, if it ends at `end`."""
+    """The offset and checksum of the first batch. None unless it ends at `end`."""
     if next(complete_batches(data), None) is None or is_legacy(data, 0):
         return None
     header = read_batch_header(data)

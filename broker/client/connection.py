@@ -190,7 +190,7 @@ def _api_versions(
 
 
 def _exchange(connected: socket.socket, request: Request, response_class: type[R], header: RequestHeader) -> R:
-    """Raises OSError if the connection is lost."""
+    """Send a request and read its response. Raises OSError if the connection is lost."""
     _write(connected, request, header)
     (size,) = _SIZE.unpack(_read(connected, _SIZE.size))
     if not 4 <= size <= RESPONSE_BYTES_MAX:

@@ -41,7 +41,7 @@ PARTITION_BYTES = 4 * 1024 * 1024
 DECOMPRESSED_BYTES_MAX = 1 << 30
 MAX_WAIT_MS = 500
 CONSUMER_REPLICA = -1
-# Of the length of a batch. It does not count what comes before its end.
+# The position of a batch's length field. The length counts only the bytes after this field.
 _LENGTH_POSITION = 8
 
 

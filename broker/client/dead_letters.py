@@ -43,7 +43,7 @@ from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.records import Header, Record
 
 HEADER_PREFIX = "__dlq.errors."
-# Of a record that is back in its topic: how often that happened, and its last dead letter.
+# Headers of a record that is back in its topic: how often that happened, and its last dead letter.
 COUNT_HEADER, FROM_HEADER = "redrive-count", "redrive-from"
 DELAY_HEADERS = ("deliver-after", "deliver-at", "retry_topic-backoff-timestamp")
 NO_COPY = "the record was deleted, and its dead letter has no copy"
@@ -59,7 +59,9 @@ PROGRESS_RETENTION_MS = 10 * 365 * 24 * 3600 * 1000
 
 @dataclass(frozen=True, slots=True)
 class DeadLetter:
-    """`queue` and `number` are the partition and the offset of the letter. The others describe the original record."""
+    """One dead letter.
+
+    `queue` and `number` are the partition and the offset of the letter. The others describe the original record."""
 
     queue: TopicPartition
     number: int
@@ -76,7 +78,9 @@ class DeadLetter:
 
 @dataclass(slots=True)
 class _Position:
-    """All letters before `offset` are back, and those in `done`."""
+    """The progress of a redrive in one partition of the queue.
+
+    All letters before `offset` are back, and those in `done`."""
 
     offset: int = 0
     done: set[int] = field(default_factory=set)
@@ -88,7 +92,7 @@ class _Position:
         return number < self.offset or number in self.done
 
     def skip(self, start: int, end: int) -> None:
-        """No letter of the group is at these offsets. `done` gets them only if an earlier letter is not back yet."""
+        """Skip offsets that have no letter of the group. `done` gets them only if an earlier letter is not back yet."""
         self.advance()
         if start <= self.offset:
             if self.done:
@@ -125,7 +129,7 @@ class Interrupted:
 
 @dataclass(slots=True)
 class Outcome:
-    """`refused` has the letters that stay in the queue, with the reason."""
+    """The result of giving letters back. `refused` has the letters that stay in the queue, with the reason."""
 
     returned: int = 0
     refused: list[tuple[DeadLetter, str]] = field(default_factory=list)
@@ -151,7 +155,7 @@ class DeadLetterQueue:
                 self._settle(queue, position)
 
     def letters(self, until_s: float = math.inf) -> Iterator[DeadLetter]:
-        """Those that are not back yet, up to the present end of the queue, or as far as it is read at `until_s`.
+        """The letters that are not back yet, up to the present end of the queue, or as far as it is read at `until_s`.
 
         That is a time of `time.monotonic`. A queue can have millions of letters of other groups."""
         starts = first_offsets(self._client, self._partitions)
@@ -172,7 +176,7 @@ class DeadLetterQueue:
                         yield letter
 
     def with_key(self, letters: Iterable[DeadLetter], key: bytes) -> Iterator[DeadLetter]:
-        """Those whose original record has this key. A letter has it only if the group copies records."""
+        """The letters whose original record has this key. A letter has it only if the group copies records."""
         for together in _grouped(letters):
             source = together[0].source
             records = {} if self.problem(source) else self._records(source, together)
@@ -201,7 +205,7 @@ class DeadLetterQueue:
         return outcome
 
     def _give_back(self, letters: Sequence[DeadLetter], outcome: Outcome) -> None:
-        """The letters have the same queue and the same source."""
+        """Write letters into their topic. All have the same queue and the same source."""
         queue, source = letters[0].queue, letters[0].source
         if problem := self.problem(source):
             outcome.refused += [(letter, problem) for letter in letters]
@@ -351,7 +355,7 @@ def has_redrive_progress(client: Client, group: str) -> bool:
 
 
 def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter | None:
-    """None if the record is no dead letter of this group."""
+    """Parse a dead letter. None if the record is no dead letter of this group."""
     # The original headers come first, and may have the same names.
     values = {key.removeprefix(HEADER_PREFIX): value or b"" for key, value in record.headers if _is_own(key)}
     try:
@@ -389,7 +393,9 @@ def _delays_all(client: Client, group: str) -> bool:
 
 
 def _headers(record: Record, letter: DeadLetter, group_delays_all: bool) -> list[Header]:
-    """Those of the original, and where the record comes from. The job has waited already, so it is due at once."""
+    """The headers for a record that is given back: those of the original, and where the record comes from.
+
+    The job has waited already, so it is due at once."""
     counts = [int(value) for key, value in record.headers if key == COUNT_HEADER and value and value.isdigit()]
     kept = [
         (key, value) for key, value in record.headers if not _is_own(key) and key not in (COUNT_HEADER, FROM_HEADER)

@@ -38,7 +38,7 @@ def write_exactly(value: Any, separators: tuple[str, str] = (", ", ": ")) -> str
 
 
 def _text(value: Any, separators: tuple[str, str]) -> str:
-    """Without recursion, so that all JSON that could be read can be written."""
+    """The JSON text of a value. It needs no recursion, so that all JSON that could be read can be written."""
     encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=separators).encode
     if not _has_exact_number(value):
         with suppress(RecursionError):

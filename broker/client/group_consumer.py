@@ -36,7 +36,7 @@ from millstream.protocol.messages.groups import (
     SyncGroupResponse,
 )
 
-# Between heartbeats, and between commits.
+# The time between heartbeats, and between commits.
 INTERVAL_S = 1.0
 PROTOCOL_TYPE = "consumer"
 ASSIGNOR = "range"

@@ -19,7 +19,9 @@ STREAMS_PROTOCOL = "streams"
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """`protocol` is the group protocol that the member uses. Only members that read topics have an `assignment`."""
+    """A member of a group.
+
+    `protocol` is the group protocol that the member uses. Only members that read topics have an `assignment`."""
 
     member_id: str
     instance_id: str | None
@@ -97,7 +99,9 @@ def classic_members_of(group: DescribedGroup) -> list[Member]:
 
 
 def _assignment(data: bytes) -> list[tuple[str, int]]:
-    """Empty if the client uses a format of its own, because brokers do not check assignments."""
+    """Decode the partitions of a member.
+
+    Empty if the client uses a format of its own, because brokers do not check assignments."""
     try:
         assignment = decode_embedded(ConsumerProtocolAssignment, data)
     except ProtocolError:

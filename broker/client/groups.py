@@ -41,7 +41,9 @@ from millstream.protocol.messages.groups import (
 
 @dataclass(slots=True)
 class GroupDescription:
-    """`coordinator` is an address. The members of groups that are not of consumers have no `assignment`."""
+    """The state and members of a group.
+
+    `coordinator` is an address. The members of groups that are not of consumers have no `assignment`."""
 
     group: str
     state: str
@@ -84,12 +86,12 @@ def _list_groups_of(client: Client, node_id: int) -> list[ListedGroup]:
 
 
 def describe_group(client: Client, group: str) -> GroupDescription:
-    """Raises KafkaError(GROUP_ID_NOT_FOUND) if the group does not exist."""
+    """The state and members of a group. Raises KafkaError(GROUP_ID_NOT_FOUND) if the group does not exist."""
     return client.retry(lambda: _describe_group(client, group))
 
 
 def is_share_group(client: Client, group: str) -> bool:
-    """False if the group does not exist."""
+    """Whether the group is a share group. False if it does not exist."""
     try:
         return describe_group(client, group).protocol_type == SHARE_PROTOCOL
     except KafkaError as error:

@@ -16,11 +16,11 @@ from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.messages.internal import MirrorsRequest, MirrorsResponse
 
-# The state of a copy that has become an ordinary topic.
+# The state of a mirrored topic that has become an ordinary topic.
 STOPPED = "STOPPED"
 # Shown in place of MIRRORING for a partition that does not advance, although records wait or may wait.
 STALLED = "STALLED"
-# The kind of `Skipped` for records that the source got after their copy was promoted.
+# The kind of `Skipped` for records that the source got after their mirrored topic was promoted.
 LATE = "late records"
 COPY_LATE = "Stop the producers at the source. `millstream mirrors copy-late {}` appends these records here"
 # How a message begins about something that could not be compared.
@@ -36,7 +36,7 @@ NEXT_STEPS = {
 # Where an outgoing mirror keeps its table of offsets, at the target.
 TABLE_TOPIC = "mirror-offsets.{}.internal"
 # A node first copies what is missing, and thousands of groups and schemas take minutes. Without an answer, nobody would
-# know whether the copies accept writes.
+# know whether the mirrored topics accept writes.
 COPYING_S_MAX = 600.0
 
 
@@ -63,7 +63,9 @@ class AlterMirror(msgspec.Struct, tag="alter"):
 
 
 class ChangeTopics(msgspec.Struct, tag="change"):
-    """`action` is pause, resume, recover, promote or failover. `compare` shows what the source got after `promote`,
+    """A command for the topics of a mirror.
+
+    `action` is pause, resume, recover, promote or failover. `compare` shows what the source got after `promote`,
     `compare-briefly` gives up after a few seconds, and `copy-late` appends it.
 
     `topics` is a regular expression. `dry_run` only returns what would happen."""
@@ -93,7 +95,9 @@ class DeleteMirror(msgspec.Struct, tag="delete"):
 
 
 class DescribeMirrors(msgspec.Struct, tag="describe"):
-    """Empty for all mirrors. `of_node`: only what the asked node knows. Nodes ask each other this.
+    """Ask for the status of the mirror `name`, or of all if it is empty.
+
+    `of_node`: only what the asked node knows. Nodes ask each other this.
 
     With `rows_max`, the answer has `totals`, and only so many partitions of each mirror, from number `skip` on. Topics
     that have failed come first. `topics`: the node lists only the partitions of these topics, and has totals, too."""
@@ -109,7 +113,7 @@ Command = CreateMirror | AlterMirror | ChangeTopics | SyncMirror | CopySchemas |
 
 
 class Event(msgspec.Struct, omit_defaults=True):
-    """Something that the copy lacks, or may lack. `end_offset` is exclusive."""
+    """Something that the mirrored topic lacks, or may lack. `end_offset` is exclusive."""
 
     kind: str
     time_ms: int
@@ -119,17 +123,20 @@ class Event(msgspec.Struct, omit_defaults=True):
 
 
 class PartitionStatus(msgspec.Struct, omit_defaults=True):
-    """`lag` and `behind_ms` are None while they are not known: nothing was read from the source yet."""
+    """The progress of one mirrored partition.
+
+    `lag` and `behind_ms` are None while they are not known: nothing was read from the source yet."""
 
     partition: int
     state: str
     # The node that copies it. -1 if none does.
     node_id: int = -1
-    # The end of the copy, and that of the source when it last answered.
+    # The end of the mirrored partition, and that of the source when it last answered.
     end_offset: int = -1
     source_end_offset: int = -1
     lag: int | None = None
-    # For how long the copy has lacked records that the source has, or for how long the source has been silent.
+    # For how long the mirrored partition has lacked records that the source has, or for how long the source has been
+    # silent.
     behind_ms: int | None = None
     bytes_copied: int = 0
     # The leader epoch of the source's last copied record.
@@ -157,7 +164,9 @@ class Skipped(msgspec.Struct):
 
 
 class Totals(msgspec.Struct, omit_defaults=True):
-    """Of all partitions. `states` counts the topics in each state. The others are as in `PartitionStatus`."""
+    """The totals of all partitions of a mirror.
+
+    `states` counts the topics in each state. The others are as in `PartitionStatus`."""
 
     topics: int = 0
     partitions: int = 0
@@ -188,7 +197,7 @@ class MirrorStatus(msgspec.Struct, omit_defaults=True):
     settings: dict[str, str] = {}
     skipped: list[Skipped] = []
     topics: list[TopicStatus] = []
-    # If they were asked for, see `DescribeMirrors`.
+    # The totals, if they were asked for. See `DescribeMirrors`.
     totals: Totals | None = None
     # Only between nodes, for an outgoing mirror: the high watermarks of the partitions that the node leads, by topic.
     ends: dict[str, dict[int, int]] = {}
@@ -215,7 +224,9 @@ R = TypeVar("R")
 
 
 def send_command(client: Client, command: Command, result: type[R]) -> R:
-    """Raises ClientError or KafkaError with a sentence for the user."""
+    """Send a command to any node, and return its result.
+
+    Raises ClientError or KafkaError with a sentence for the user."""
 
     extra_wait_s = COPYING_S_MAX if isinstance(command, CreateMirror | ChangeTopics | SyncMirror) else 0.0
 
@@ -270,7 +281,7 @@ def sent_copies(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
 
 
 def promoted_ends(topics: Iterable[TopicStatus]) -> dict[tuple[str, int], int]:
-    """Where those copies ended that are ordinary topics now. A partition that was added later ended at 0."""
+    """The end offsets at which mirrored topics became ordinary topics. A partition that was added later ended at 0."""
     stopped = [topic for topic in topics if topic.state == STOPPED]
     return {(topic.name, each.partition): max(0, each.end_offset) for topic in stopped for each in topic.partitions}
 
@@ -284,6 +295,6 @@ def describe_mirrors(client: Client, name: str = "") -> list[MirrorStatus]:
 
 
 def describe_mirror(client: Client, name: str) -> MirrorStatus:
-    """Raises KafkaError if there is no such mirror."""
+    """The status of one mirror. Raises KafkaError if there is no such mirror."""
     [found] = describe_mirrors(client, name)
     return found

@@ -18,7 +18,9 @@ THROTTLED_RATES = ("leader.replication.throttled.rate", "follower.replication.th
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """`bytes` is how much is copied over the network. None if nobody knows."""
+    """The move of one partition to other replicas.
+
+    `bytes` is how much is copied over the network. None if nobody knows."""
 
     topic: str
     partition: int
@@ -32,7 +34,9 @@ class Move:
 
 
 def moves_to(after: Assignments, before: Assignments, sizes: Mapping[TopicPartition, int]) -> list[Move]:
-    """`before` also has partitions that do not move. `sizes` are those of single replicas."""
+    """The moves that lead to the assignments `after`.
+
+    `before` also has partitions that do not move. `sizes` are those of single replicas."""
     moves = []
     for key, replicas in after.items():
         move = Move(*key, before[key], replicas)

@@ -50,7 +50,9 @@ GROUPS_MIN_VERSION = 8
 
 @dataclass(frozen=True, slots=True)
 class FoundOffset:
-    """`offset` is -1 if no record has the requested timestamp or a later one."""
+    """The result of ListOffsets for one partition.
+
+    `offset` is -1 if no record has the requested timestamp or a later one."""
 
     offset: int
     timestamp: int
@@ -118,7 +120,7 @@ def within_range(client: Client, offsets: Mapping[TopicPartition, int]) -> dict[
 def _offsets_by_time(
     client: Client, partitions: Iterable[TopicPartition], timestamp: int, *, read_committed: bool = False
 ) -> dict[TopicPartition, int]:
-    """In the order of `partitions`."""
+    """The offsets that `list_offsets` finds, in the order of `partitions`."""
     wanted = list(partitions)
     found = list_offsets(client, wanted, timestamp, read_committed=read_committed)
     return {one: found[one].offset for one in wanted}
@@ -159,7 +161,9 @@ def _log_end(client: Client, partition: TopicPartition) -> int:
 
 @dataclass(frozen=True, slots=True)
 class CommittedOffset:
-    """`leader_epoch` is that of the record before the offset, or -1. `metadata` is the text of the consumer."""
+    """An offset that a group has committed.
+
+    `leader_epoch` is that of the record before the offset, or -1. `metadata` is the text of the consumer."""
 
     offset: int
     leader_epoch: int = -1

@@ -93,8 +93,9 @@ class Plan:
         return ((source, target) for source, target in pairs if counts[source] - counts[target] >= 2)
 
     def _replaced(self, replicas: list[int], source: int, target: int) -> list[int] | None:
-        """With `target` in place of `source`. None if it has a replica already, or if fewer racks or machines would be
-        used."""
+        """The replicas with `target` in place of `source`.
+
+        None if it has a replica already, or if fewer racks or machines would be used."""
         changed = [target if node == source else node for node in replicas]
         if target in replicas or len(self._racks_of(changed)) < len(self._racks_of(replicas)):
             return None

@@ -238,7 +238,9 @@ class Producer:
         self._keep(partition, self._collected[partition][count:])
 
     def _refuse(self, result: PartitionProduceResponse, reasons: Mapping[int, str | None]) -> None:
-        """`reasons` has the positions of the refused records in the batch."""
+        """Note the refused records of a batch, and keep the others.
+
+        `reasons` has the positions of the refused records in the batch."""
         collected = self._collected[result.index]
         for position, reason in reasons.items():
             self._refused[collected[position].number] = (

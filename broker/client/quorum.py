@@ -20,7 +20,9 @@ METADATA_TOPIC = "__cluster_metadata"
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """`listeners` has the controller listener of each voter, as far as the cluster knows it: `NAME://HOST:PORT`."""
+    """The state of the controller quorum.
+
+    `listeners` has the controller listener of each voter, as far as the cluster knows it: `NAME://HOST:PORT`."""
 
     state: DescribeQuorumResponsePartitionData
     listeners: dict[int, str]
@@ -31,7 +33,7 @@ class Quorum:
 
 
 def describe_quorum(client: Client) -> Quorum:
-    """Raises KafkaError or TimedOut if no controller answers. Does not retry."""
+    """Request the state of the quorum. Raises KafkaError or TimedOut if no controller answers. Does not retry."""
     partition = DescribeQuorumRequestPartitionData(partition_index=0)
     topic = DescribeQuorumRequestTopicData(topic_name=METADATA_TOPIC, partitions=[partition])
     response = client.any().send(DescribeQuorumRequest(topics=[topic]), DescribeQuorumResponse)

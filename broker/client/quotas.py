@@ -49,7 +49,7 @@ def describe_quotas(client: Client, entity: Entity = frozenset()) -> dict[Entity
 def alter_quotas(
     client: Client, entity: Entity, values: Mapping[str, float | None], *, validate_only: bool = False
 ) -> None:
-    """None deletes a quota."""
+    """Set quotas of an entity. A value of None deletes a quota."""
     entry = AlterClientQuotasRequestEntryData(
         entity=[EntityData(entity_type=kind, entity_name=name) for kind, name in sorted(entity, reverse=True)],
         ops=[OpData(key=key, value=value or 0.0, remove=value is None) for key, value in values.items()],

@@ -13,7 +13,7 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopic,
 )
 
-# Responses have no messages.
+# Explanations by error code, because DeleteRecords responses have no messages.
 _REASONS = {
     ErrorCode.POLICY_VIOLATION: "the topic is only compacted. Delete single keys with `millstream produce "
     "--tombstones`, or set cleanup.policy=compact,delete",

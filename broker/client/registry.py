@@ -30,7 +30,9 @@ class RegistryRefused(ClientError):
 
 
 class RegistryClient:
-    """`url` may contain a login: http://alice:PASSWORD@host:8081. `tls` is used for https; None trusts the system's
+    """A blocking client for a schema registry.
+
+    `url` may contain a login: http://alice:PASSWORD@host:8081. `tls` is used for https; None trusts the system's
     certificate authorities. Redirects are not followed, because they could send the password elsewhere."""
 
     def __init__(self, url: str, *, timeout_s: float, tls: ssl.SSLContext | None, login: str = "") -> None:

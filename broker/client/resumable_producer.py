@@ -19,7 +19,8 @@ from millstream.protocol.messages.produce import PartitionProduceData, ProduceRe
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch
 
 BATCH_BYTES_MAX = 1024 * 1024
-# For the header of a batch, and for a broker that compresses it.
+# The share of a batch's size limit that records may fill. The rest is for its header, and for a broker that compresses
+# it.
 BATCH_FILL = 0.9
 HEADER_OVERHEAD_BYTES = 10
 
@@ -51,7 +52,7 @@ def write_once(
 
 
 def size_of(record: Record) -> int:
-    """At least the number of bytes that it needs in a batch without compression."""
+    """An upper bound of the record's size in a batch without compression."""
     headers = sum(len(name) * 4 + len(value or b"") + HEADER_OVERHEAD_BYTES for name, value in record.headers)
     return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
 
@@ -71,7 +72,7 @@ def _next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[R
 def _send(
     client: Client, topic: str, producer_id: int, batches: dict[int, list[Record]], counts: dict[int, int]
 ) -> None:
-    """Removes the batches that the partitions have now, and advances `counts`."""
+    """Send one batch to each partition. Removes the batches that the partitions have now, and advances `counts`."""
     for connection, led in client.by_leader([(topic, index) for index in batches]):
         data = [
             PartitionProduceData(

@@ -31,7 +31,9 @@ from millstream.protocol.messages.share_groups import (
 
 @dataclass(frozen=True, slots=True)
 class ShareOffset:
-    """`start` is the first record that the group has not finished, or None if it has not read from the partition yet.
+    """How far a share group has read in one partition.
+
+    `start` is the first record that the group has not finished, or None if it has not read from the partition yet.
 
     `lag` is the number of records that it has not finished, or None if it is unknown."""
 
@@ -71,7 +73,7 @@ def queue_request(group: str) -> DescribeShareGroupOffsetsRequest:
 
 
 def read_queue(response: DescribeShareGroupOffsetsResponse) -> Queue:
-    """Raises KafkaError."""
+    """Parse the response to `queue_request`. Raises KafkaError."""
     [described] = response.groups
     check(described.error_code, described.error_message, about=f"share group {described.group_id}")
     found = {}
@@ -138,7 +140,7 @@ def share_positions(client: Client, group: str, topics: Collection[str]) -> dict
 
 
 def set_start_offsets(client: Client, group: str, offsets: Mapping[TopicPartition, int]) -> None:
-    """The group must not have members. It is created if it does not exist."""
+    """Set where a share group goes on. The group must not have members. It is created if it does not exist."""
     topics: dict[str, AlterShareGroupOffsetsRequestTopic] = {}
     for (topic, index), offset in offsets.items():
         entry = topics.setdefault(topic, AlterShareGroupOffsetsRequestTopic(topic_name=topic))

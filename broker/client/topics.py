@@ -33,7 +33,9 @@ def create_topic(
     configs: Mapping[str, str] | None = None,
     validate_only: bool = False,
 ) -> CreatableTopicResult:
-    """-1 partitions or replicas means the broker's default. Raises KafkaError if the topic is refused."""
+    """Create a topic.
+
+    With -1 partitions or replicas, the broker's default applies. Raises KafkaError if it is refused."""
     request = CreateTopicsRequest(
         topics=[
             CreatableTopic(
@@ -52,7 +54,7 @@ def create_topic(
 
 
 def add_partitions(client: Client, topic: str, count: int, *, validate_only: bool = False) -> None:
-    """`count` is the new total. Raises KafkaError if the broker refuses it."""
+    """Add partitions to a topic. `count` is the new total. Raises KafkaError if the broker refuses it."""
     request = CreatePartitionsRequest(
         topics=[CreatePartitionsTopic(name=topic, count=count, assignments=None)],
         timeout_ms=client.timeout_ms,
@@ -68,7 +70,7 @@ def delete_topic(client: Client, topic: str) -> None:
 
 
 def delete_topics(client: Client, topics: Sequence[str]) -> DeleteTopicsResponse:
-    """The response has the result of each topic."""
+    """Delete topics. The response has the result of each topic."""
 
     def delete() -> DeleteTopicsResponse:
         connection = client.controller()

@@ -38,7 +38,7 @@ TRANSACTION_TIMEOUT_MS_MIN = 2_000
 PRODUCE_MAX_VERSION = 11
 ADD_PARTITIONS_MAX_VERSION = 3
 END_MAX_VERSION = 4
-# After a transaction has ended, its markers take a few milliseconds.
+# The pause before a retry. After a transaction has ended, its markers take a few milliseconds.
 RETRY_S = 0.01
 ACKS_ALL = -1
 # A leader waits for its followers for this share of the client's timeout. Its answer then names the slow partitions.
@@ -98,7 +98,9 @@ class Written:
 
 
 class TransactionalProducer:
-    """For one thread. A transaction begins with the first `write`. All methods raise ClientError or KafkaError."""
+    """A transactional producer for one thread.
+
+    A transaction begins with the first `write`. All methods raise ClientError or KafkaError."""
 
     def __init__(self, client: Client, transactional_id: str, timeout_ms: int = TRANSACTION_TIMEOUT_MS) -> None:
         """Returns when the former producer with this id is fenced, and its open transaction has ended.
@@ -161,7 +163,7 @@ class TransactionalProducer:
             self._add_all(partitions, written)
 
     def _add_all(self, partitions: set[TopicPartition], written: Written) -> None:
-        """If the coordinator refuses one partition, it adds none."""
+        """Send AddPartitionsToTxn. If the coordinator refuses one partition, it adds none."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
         for topic, index in partitions:
             topics.setdefault(topic, AddPartitionsToTxnTopic(name=topic)).partitions.append(index)
@@ -188,7 +190,9 @@ class TransactionalProducer:
     def _send(
         self, batches: Mapping[TopicPartition, bytes], written: Written, sent: set[TopicPartition], extra_wait_s: float
     ) -> None:
-        """`sent` has the partitions of earlier attempts, whose batches may have been appended."""
+        """Send the batches that have no result yet.
+
+        `sent` has the partitions of earlier attempts, whose batches may have been appended."""
         waiting = [one for one in batches if one not in written.offsets and one not in written.refused]
         for one in waiting:
             try:
@@ -245,7 +249,9 @@ class TransactionalProducer:
 def encode_records(
     records: list[Record], producer_id: int, producer_epoch: int, base_sequence: int
 ) -> tuple[bytes, int]:
-    """With `records` bound, this is an `EncodeBatch`. Their offsets must count from 0."""
+    """Encode records as a transactional batch.
+
+    With `records` bound, this is an `EncodeBatch`. Their offsets must count from 0."""
     data = build_batch(
         records,
         producer_id=producer_id,

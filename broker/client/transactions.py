@@ -33,7 +33,9 @@ NO_TRANSACTION = -1
 
 @dataclass(frozen=True, slots=True)
 class ListedTransaction:
-    """`coordinator` is the node id of the broker that coordinates the transactional id."""
+    """One result of ListTransactions.
+
+    `coordinator` is the node id of the broker that coordinates the transactional id."""
 
     transactional_id: str
     coordinator: int
@@ -43,7 +45,7 @@ class ListedTransaction:
 
 @dataclass(frozen=True, slots=True)
 class DescribedTransaction:
-    """`coordinator` is an address."""
+    """The state of one transactional id. `coordinator` is the address of its coordinator."""
 
     coordinator: str
     state: TransactionState
@@ -86,7 +88,7 @@ def _list_transactions_of(client: Client, node_id: int, request: ListTransaction
 
 
 def describe_transaction(client: Client, transactional_id: str) -> DescribedTransaction:
-    """Raises KafkaError(TRANSACTIONAL_ID_NOT_FOUND) if the id is unknown."""
+    """The state of a transactional id. Raises KafkaError(TRANSACTIONAL_ID_NOT_FOUND) if the id is unknown."""
     return client.retry(lambda: _describe_transaction(client, transactional_id))
 
 

@@ -46,7 +46,9 @@ def describe_users(client: Client, users: Sequence[str] | None = None) -> dict[s
 
 
 def alter_user(client: Client, user: str, *, set: Sequence[Credential] = (), delete: Sequence[str] = ()) -> None:
-    """`delete` are mechanisms. Kafka takes only one change of a user in a request, so it gets them one by one."""
+    """Set and delete SCRAM credentials of a user.
+
+    `delete` are mechanisms. Kafka takes only one change of a user in a request, so it gets them one by one."""
     mechanisms = [*(each.mechanism for each in set), *delete]
     request = AlterUserScramCredentialsRequest(
         deletions=[ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[each]) for each in delete],
