@@ -19,7 +19,7 @@ class Absences(Generic[T]):
         self._since_s: dict[T, float] = {}
 
     def gone(self, absent: Iterable[T], refresh_interval_ms: int) -> frozenset[T]:
-        """`absent` is what the last answer lacks. Returns what each answer has lacked for some time: two at least."""
+        """What has been missing for some time, in two answers at least. `absent` is what the last answer lacks."""
         now_s = time.monotonic()
         long_s = min(ABSENT_S_MIN, refresh_interval_ms / 2000)
         self._since_s = {each: self._since_s.get(each, now_s) for each in absent}

@@ -73,7 +73,7 @@ def rules(text: str) -> Callable[[Row], bool]:
 
 
 def acl_of(row: Row) -> Acl:
-    """Raises ValueError if this cluster cannot have the entry.
+    """Convert a described entry to an `Acl`. Raises ValueError if this cluster cannot have the entry.
 
     Kafka before 4.4 accepts every host, also 10.0.0.0/99. Such an entry has no effect there."""
     if (problem := host_problem(row["host"])) is not None:

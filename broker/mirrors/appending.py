@@ -70,7 +70,7 @@ class Follower(Protocol):
 
 
 class Appender:
-    """Owns the queue of deliveries. `SourceReader` limits their size."""
+    """Appends and syncs what the readers deliver. Owns the queue of deliveries. `SourceReader` limits their size."""
 
     def __init__(self, name: str, partitions: PartitionTable, follower: Follower) -> None:
         self._partitions = partitions
@@ -148,7 +148,9 @@ class Appender:
             self._follower.appended(copy)
 
     async def _serve_clients(self, appended_bytes: int) -> None:
-        """A write of a client needs several iterations of the event loop. Do not put a large piece into each."""
+        """Let the event loop serve other clients.
+
+        A write of a client needs several iterations of the event loop. Do not put a large piece into each."""
         await asyncio.sleep(0)
         self._bytes_since_pause += appended_bytes
         if self._bytes_since_pause >= PIECE_BYTES_MAX // 2 and self._partitions.commit_waiter_count:
@@ -184,7 +186,7 @@ class Appender:
         self._sync_at_s = self._loop.time() + SYNC_INTERVAL_S - steps_s
 
     async def _sync_in_steps(self, large: list[MirroredRecords]) -> float:
-        """Returns how much of the interval it took."""
+        """Write large appends to the disk in small steps. Returns how much of the interval it took."""
         began_s = self._loop.time()
         ranges = [found for records in large if (found := records.unsynced_range()) is not None]
         await in_worker(stepwise_sync.sync_in_steps, ranges, STEPS_S_MAX)

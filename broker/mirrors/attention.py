@@ -19,7 +19,7 @@ COPIES_PER_STEP = 50
 
 
 async def in_steps(copies: Iterable[CopiedPartition]) -> AsyncIterator[CopiedPartition]:
-    """Other clients are served after every COPIES_PER_STEP copies."""
+    """Iterate over copies. Other clients are served after every COPIES_PER_STEP copies."""
     for number, copy in enumerate(copies, 1):
         yield copy
         if number % COPIES_PER_STEP == 0:
@@ -27,7 +27,7 @@ async def in_steps(copies: Iterable[CopiedPartition]) -> AsyncIterator[CopiedPar
 
 
 class Attention:
-    """`examine` finds out what a copy needs, and begins it."""
+    """A queue of copies to examine. `examine` finds out what a copy needs, and begins it."""
 
     def __init__(self, name: str, examine: Callable[[CopiedPartition], None]) -> None:
         self._examine = examine
@@ -41,13 +41,13 @@ class Attention:
         self._is_stopped = False
 
     def need(self, copies: Iterable[CopiedPartition]) -> None:
-        """Something has happened to these copies."""
+        """Examine these copies soon, because something has happened to them."""
         self._waiting.update(dict.fromkeys(copies))
         if self._waiting and not self._is_stopped:
             self._examining.begin()
 
     def need_at(self, copy: CopiedPartition, at_s: float) -> None:
-        """`at_s` is a time of the monotonic clock."""
+        """Examine this copy again later. `at_s` is a time of the monotonic clock."""
         heappush(self._later, (at_s, next(self._numbers), copy))
         if self._later[0][2] is copy:
             self._set_timer()

@@ -27,7 +27,9 @@ PIECE_BATCHES_MAX = 200
 
 
 class Pieces(NamedTuple):
-    """`pieces` are whole batches, each with its first offset. `overlaps`: the first batch was cut."""
+    """What is appended of one answer.
+
+    `pieces` are whole batches, each with its first offset. `overlaps`: the first batch was cut."""
 
     pieces: list[tuple[int, memoryview]]
     next_offset: int

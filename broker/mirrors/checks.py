@@ -32,13 +32,15 @@ APPENDING_S_MAX = 60.0
 
 
 class Checks:
-    """Each call has connections of its own. All raise KafkaError with a sentence for the user."""
+    """Compares both sides of one mirror.
+
+    Each call has connections of its own. All raise KafkaError with a sentence for the user."""
 
     def __init__(self, mirror: Mirror, settings: MirrorSettings, services: Services) -> None:
         self._mirror, self._settings, self._services = mirror, settings, services
 
     async def spot_check(self, topics: Collection[str]) -> Report:
-        """`topics` are names in this cluster."""
+        """Compare the first and the last records of these topics. `topics` are names in this cluster."""
         settings = self._settings
 
         def check(other: Client, own: Client) -> Report:
@@ -68,7 +70,7 @@ class Checks:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the source does not answer in time") from None
 
     async def append_late_records(self, matches: Callable[[str], bool]) -> tuple[int, list[str], bool]:
-        """As `LateRecords.append`."""
+        """Append late records to the promoted copies that match. The result is that of `LateRecords.append`."""
         name = self._mirror.name
         ends = promoted(self._services.metadata.image, name, matches)
         if not ends:
@@ -91,7 +93,9 @@ class Checks:
 
 
 async def sync_late_records(run: MirrorRun) -> None:
-    """They are only named. Topics that a mirror sends back are left out: all that it sends would be read each time."""
+    """Report late records, without appending them.
+
+    Topics that a mirror sends back are left out: all that it sends would be read each time."""
     sent = sent_to(run.image, run.mirror.source_cluster_id)
     if ends := promoted(run.image, run.mirror.name, lambda name: run.settings.source_name(name) not in sent):
         run.skipped += await on_both(run, lambda *both: LateRecords(run.settings, ends, *both).find(is_quick=True))

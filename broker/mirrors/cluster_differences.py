@@ -39,7 +39,7 @@ UNREAD = "cluster-wide settings"
 
 
 def name_cluster_differences(skip: Skip, source: Client, target: Client) -> None:
-    """Raises ClientError."""
+    """Report differences in broker settings, quotas, users and client metrics. Raises ClientError."""
     unread: dict[str, list[str]] = {}
     comparisons = {"settings of brokers": _brokers, "quotas": _quotas, "users": _users, "client metrics": _metrics}
     for what, compare in comparisons.items():
@@ -54,7 +54,9 @@ def name_cluster_differences(skip: Skip, source: Client, target: Client) -> None
 def name_fewer_replicas(
     settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
 ) -> None:
-    """`topics` are names at the source. Raises ClientError."""
+    """Report copies that have fewer replicas than their source.
+
+    `topics` are names at the source. Raises ClientError."""
     if not topics:
         return
     theirs, ours = _replicas(source, sorted(topics)), _replicas(target, sorted(map(settings.copy_name, topics)))
@@ -66,7 +68,7 @@ def name_fewer_replicas(
 
 
 def _replicas(client: Client, names: list[str]) -> dict[str, int]:
-    """A partition that is being moved has more than the others."""
+    """The fewest replicas of any partition, by topic. A partition that is being moved has more than the others."""
     topics = client.retry(lambda: client.metadata(names)).topics
     return {one.name or "": min(len(each.replica_nodes) for each in one.partitions) for one in topics if one.partitions}
 
@@ -76,7 +78,9 @@ def _brokers(skip: Skip, source: Client, target: Client) -> None:
 
 
 def name_broker_differences(skip: Skip, source: Configs, target: Configs) -> None:
-    """Only values that somebody has chosen count, not the defaults of two releases."""
+    """Report broker settings that differ and matter to clients.
+
+    Only values that somebody has chosen count, not the defaults of two releases."""
     for each in differences(source, target):
         origins = {side[each.setting].config_source for side in (source, target) if each.setting in side}
         is_chosen = bool(target) and each.source is not None and origins != {ConfigSource.DEFAULT}
@@ -105,7 +109,7 @@ def _quotas(skip: Skip, source: Client, target: Client) -> None:
 
 
 def _quotas_of(client: Client) -> set[str]:
-    """Without those of the mirror itself."""
+    """The quotas of a cluster as texts, without those of the mirror itself."""
     if ApiKey.DESCRIBE_CLIENT_QUOTAS not in client.any().api_versions:
         return set()
     response = client.send_to_any(DescribeClientQuotasRequest(components=[]), DescribeClientQuotasResponse)

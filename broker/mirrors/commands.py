@@ -63,7 +63,9 @@ NAME_LENGTH_MAX = 200
 
 
 async def carry_out(mirrors: Mirrors, command: bytes) -> bytes:
-    """Both are JSON, as `client/mirrors.py` describes. Raises KafkaError with a sentence for the user."""
+    """Carry out a command, and return its result.
+
+    Both are JSON, as `client/mirrors.py` describes. Raises KafkaError with a sentence for the user."""
     return msgspec.json.encode(await _carry_out(mirrors, command))
 
 
@@ -141,7 +143,7 @@ async def _copy_from(
 
 
 async def _read_source(name: str, settings: MirrorSettings) -> SourceMetadata:
-    """Raises KafkaError if the source does not answer, or refuses the login."""
+    """Read the metadata of the source. Raises KafkaError if the source does not answer, or refuses the login."""
     try:
         return await ask_once(name, settings, lambda client: read_metadata(client, settings))
     except KafkaError as error:
@@ -150,7 +152,9 @@ async def _read_source(name: str, settings: MirrorSettings) -> SourceMetadata:
 
 
 def _circle(settings: MirrorSettings, copy: str) -> KafkaError:
-    """If both clusters copied the same topic from each other, nobody could write to it."""
+    """The error for a topic that would be mirrored in a circle.
+
+    If both clusters copied the same topic from each other, nobody could write to it."""
     return KafkaError(
         ErrorCode.INVALID_REQUEST,
         f"the source copies {settings.source_name(copy)} from this cluster, or gets it from a mirror here. To move "

@@ -62,7 +62,7 @@ class Side(Log):
 
 
 def have_same_history(source: Side, copy: Side, end: int) -> bool:
-    """`end`: the offset up to which the source was copied. False if nothing shows it."""
+    """Whether both sides provably have the same history up to `end`, the offset up to which the source was copied."""
     source_end, epoch = source.end(), copy.last_epoch(end)
     if min(source_end, copy.end()) < end or epoch is None or not source.has_epoch(epoch, end):
         return False

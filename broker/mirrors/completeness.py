@@ -120,7 +120,9 @@ def at_risk(topics: Sequence[TopicStatus], image: MetadataImage) -> list[str]:
 
 
 def _risk_of(status: PartitionStatus, end_offset: int) -> str:
-    """Empty if nothing is known to be missing. `end_offset` is the result of `final_end`."""
+    """A sentence about what one partition may lack.
+
+    Empty if nothing is known to be missing. `end_offset` is the result of `final_end`."""
     if status.state == MirrorState.LOG_TRUNCATION.name:
         return "it may have other records than the source, because the two were still being compared"
     if status.lag is None:

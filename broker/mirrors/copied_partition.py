@@ -122,7 +122,9 @@ class CopiedPartition:
         return self.partition.log.leader_epochs.epoch_of(self.end_offset - 1)
 
     def _drop_own_epoch(self) -> None:
-        """Each new leader notes that its epoch begins at the end of the log. But no record of a copy has that epoch."""
+        """Remove this leader's epoch from the log's leader epochs.
+
+        Each new leader notes that its epoch begins at the end of the log. But no record of a copy has that epoch."""
         log = self.partition.log
         log.leader_epochs.truncate_from_end(log.log_end_offset)
 
@@ -148,7 +150,7 @@ class CopiedPartition:
         self._partitions.write_out()
 
     def answered(self, fetched: Fetched) -> None:
-        """The batches of this answer were appended."""
+        """Update the progress after the batches of this answer were appended."""
         self.problem, self.failures, self.has_compared = "", 0, True
         self.progress.source_end, self.progress.answered_s = fetched.high_watermark, fetched.answered_s
         if fetched.pieces or self.end_offset >= fetched.high_watermark:
@@ -187,11 +189,13 @@ class CopiedPartition:
         return config.compact and is_behind and self._away_s > config.delete_retention_ms / 1000
 
     def last_checksum(self) -> int | None:
-        """That of the last batch. None if there is none, or if compaction may have changed it on either side."""
+        """The checksum of the last batch.
+
+        None if there is none, or if compaction may have changed it on either side."""
         return None if self.partition.log.config.compact or self.is_empty else read_batch_header(self.last_batch()).crc
 
     def last_batch(self) -> bytes:
-        """Empty if there is none. Raises StorageError."""
+        """The last batch of the copy. Empty if there is none. Raises StorageError."""
         if self.is_empty:
             return b""
         self._write_out()

@@ -89,7 +89,7 @@ class CopyStates:
             await self._report(report)
 
     async def stay_above(self, copy: CopiedPartition, source_epoch: int) -> None:
-        """The leader epoch here must be higher than that of the source."""
+        """Report the source's leader epoch to the controller. The leader epoch here must be higher."""
         await self._send(copy, source_epoch=source_epoch)
 
     async def send_news(self, copy: CopiedPartition) -> None:
@@ -108,7 +108,7 @@ class CopyStates:
     # --- when the histories differ ----------------------------------------------------------------------------------
 
     async def differs(self, copy: CopiedPartition) -> None:
-        """The source has other records at the same offsets.
+        """Fail the topic, because the source has other records at the same offsets.
 
         Cutting them off is not safe: other replicas could not find out which of theirs are the former ones."""
         topic = self.topic_of(copy)
@@ -117,7 +117,8 @@ class CopyStates:
             await self.fail_topic(topic, OTHER_RECORDS if is_same_topic else CREATED_AGAIN)
 
     async def lost_at_source(self, copy: CopiedPartition, offset: int, *, accepts_loss: bool) -> None:
-        """The copy has records from `offset` on that the source does not have."""
+        """Handle records from `offset` on that the source does not have: cut them off if that is allowed, or else
+        fail."""
         if accepts_loss or self.state_of(copy) is MirrorState.LOG_TRUNCATION:
             await self._cut(copy, offset)
             return
@@ -130,7 +131,9 @@ class CopyStates:
         await self._send(copy, msgspec.structs.replace(self._status(copy), state=MirrorState.FAILED, reason=reason))
 
     async def _cut(self, copy: CopiedPartition, offset: int) -> None:
-        """The other replicas accept the loss of committed records only in a leader epoch that says so."""
+        """Cut off the records from `offset` on, or first ask the controller to allow that.
+
+        The other replicas accept the loss of committed records only in a leader epoch that says so."""
         log = copy.partition.log
         if log.config.compact:
             # Compaction may have removed older values of keys whose newest ones are cut off. So copy all of it again.

@@ -36,7 +36,9 @@ _WITHOUT_MEMBERS = ("", "empty", "dead")
 def copy_group_settings(
     settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
 ) -> None:
-    """`topics` are those of the source that are copied. Raises ClientError or KafkaError."""
+    """Copy the settings of groups, and report those that stay different.
+
+    `topics` are those of the source that are copied. Raises ClientError or KafkaError."""
     remarks = Remarks("groups")
     found = list(settings_of_groups(settings, topics, skip, source, target))
     listed = list_groups(target) if found else ()
@@ -114,12 +116,12 @@ def settings_that_count(group_type: str, *sides: Configs) -> list[str]:
 
 
 def _has_group_settings(client: Client) -> bool:
-    """They came with the groups of KIP-848."""
+    """Whether the cluster has settings of groups. They came with the groups of KIP-848."""
     return {ApiKey.CONSUMER_GROUP_DESCRIBE, ApiKey.DESCRIBE_CONFIGS} <= client.any().api_versions.keys()
 
 
 def _configured(source: Client, skip: Skip) -> list[str]:
-    """A group can have settings before it exists."""
+    """The groups that have settings at the source. A group can have settings before it exists."""
     try:
         return list_configured(source, ResourceType.GROUP)
     except KafkaError as error:
@@ -143,7 +145,7 @@ def _described(client: Client, names: list[str], skip: Skip) -> dict[str, Config
 
 
 def _for_copies(configs: Configs, settings: MirrorSettings, topics: Collection[str]) -> Configs:
-    """The dead letter queue has the name of its copy."""
+    """A group's settings as the target needs them: the dead letter queue has the name of its copy."""
     queue = configs.get(DEAD_LETTER_QUEUE)
     if queue is None or not queue.value or queue.value not in topics:
         return configs

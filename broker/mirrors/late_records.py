@@ -58,7 +58,9 @@ class Tail(NamedTuple):
 
 
 class LateRecords:
-    """`ends` has the offsets at which the promoted copies ended. All methods raise ClientError or KafkaError."""
+    """Finds and appends late records.
+
+    `ends` has the offsets at which the promoted copies ended. All methods raise ClientError or KafkaError."""
 
     def __init__(
         self, settings: MirrorSettings, ends: Mapping[TopicPartition, int], source: Client, own: Client
@@ -114,7 +116,7 @@ class LateRecords:
     def _append(
         self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int
     ) -> tuple[int, str]:
-        """One transaction. Returns how many records it has, and why the others were refused."""
+        """Append late records in one transaction. Returns how many it has appended, and why the others were refused."""
         topic, count, refusal = tail.copy[0], 0, ""
         limit = describe_topics_configs(self._own, [topic], keys=[BATCH_LIMIT])[topic][BATCH_LIMIT].value
         for batch in batches_of(records, int(limit or 0)):
@@ -203,7 +205,9 @@ class LateRecords:
     # --- what this cluster has --------------------------------------------------------------------------------------
 
     def _aborted(self, copy: TopicPartition) -> dict[int, int]:
-        """The markers of the promotion begin at the end of what was copied."""
+        """The first offset of each transaction that the promotion has aborted, by producer id.
+
+        The markers of the promotion begin at the end of what was copied."""
         end = self._ends.get(copy, 0)
 
         def read() -> PartitionData:
@@ -220,7 +224,9 @@ class LateRecords:
         return {topic.name or "": topic.topic_id for topic in self._own.retry(lambda: self._own.metadata(None)).topics}
 
     def _key(self, copy: TopicPartition) -> bytes:
-        """A topic can be a copy again, and be promoted at another offset."""
+        """The key of a partition's progress.
+
+        It includes the end offset, because a topic can be a copy again, and be promoted at another offset."""
         return f"{uuid_text(self._topic_ids.get(copy[0], bytes(16)))} {copy[1]} {self._ends.get(copy, 0)}".encode()
 
     def _progress(self) -> dict[bytes | None, int]:

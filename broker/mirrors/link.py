@@ -58,7 +58,8 @@ logger = logging.getLogger(__name__)
 
 # After a change of the leader at the source, it is asked again at once, and then after growing pauses.
 FIRST_RETRY_S = 0.05
-# Nobody restores a source in less time. So the last batches are not compared after each short interruption.
+# The shortest time in which a source can be restored from a backup. So the last batches are not compared after each
+# short interruption.
 RESTORE_S_MIN = 1.0
 READ_STATES = (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION)
 # Another broker leads the partition at the source, or will soon.
@@ -85,7 +86,9 @@ def require_same_cluster(mirror: Mirror, metadata: SourceMetadata) -> None:
 
 
 class Link:
-    """`lead` and `drop` say which partitions this node leads. `tend` starts what these need."""
+    """Runs the copies of one mirror on this node.
+
+    `lead` and `drop` say which partitions this node leads. `tend` starts what these need."""
 
     def __init__(
         self,
@@ -97,7 +100,7 @@ class Link:
         clock: Clock,
         report: Report,
     ) -> None:
-        """Raises ConfigError."""
+        """Raises ConfigError if the settings of the mirror cannot be used."""
         self.mirror = mirror
         self.name = mirror.name
         self.settings: MirrorSettings = parse_settings(mirror.settings)
@@ -118,7 +121,7 @@ class Link:
     # --- which partitions -------------------------------------------------------------------------------------------
 
     def lead(self, copy: CopiedPartition) -> None:
-        """This node leads the partition, in a new leader epoch or after a truncation."""
+        """Take over a partition that this node leads, in a new leader epoch or after a truncation."""
         former = self.copies.get(copy.key)
         if former is not None:
             copy.progress = former.progress
@@ -135,7 +138,7 @@ class Link:
                 former.task.cancel()
 
     def tend(self, copies: Iterable[CopiedPartition]) -> None:
-        """Their states or leaders may have changed."""
+        """Examine these copies again, because their states or leaders may have changed."""
         self._attention.need(copies)
 
     def set_share(self, share: float) -> None:

@@ -59,14 +59,14 @@ class Mirrors:
         finish(self._choose_runners(services.metadata.image))
 
     def known(self, name: str) -> Mirror:
-        """Raises KafkaError if there is no mirror with this name."""
+        """The mirror with this name. Raises KafkaError if there is none."""
         image = self.services.metadata.image
         if name not in image.mirrors:
             raise unknown_mirror(image, name)
         return image.mirrors[name]
 
     def link(self, name: str) -> Link:
-        """Raises KafkaError if this node cannot use the mirror, or not yet."""
+        """The link of a mirror. Raises KafkaError if this node cannot use the mirror, or not yet."""
         if name not in self.links:
             raise KafkaError(ErrorCode.INVALID_REQUEST, self.problems.get(name, "the mirror is being changed"))
         return self.links[name]
@@ -102,7 +102,7 @@ class Mirrors:
     # --- links ------------------------------------------------------------------------------------------------------
 
     def _open(self, name: str) -> Steps[None]:
-        """Begin with the present settings of the mirror."""
+        """Start a mirror with its present settings."""
         services = self.services
         mirror = services.metadata.image.mirrors[name]
         try:

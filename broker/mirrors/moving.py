@@ -220,7 +220,9 @@ async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus]
 
 
 async def _set_state(mirrors: Mirrors, command: ChangeTopics, outcome: Outcome) -> None:
-    """Topics that the controller refuses move from `outcome.topics` to its refusals."""
+    """Ask the controller to change the state of topics.
+
+    Topics that the controller refuses move from `outcome.topics` to its refusals."""
     by_name = mirrors.services.metadata.image.topics_by_name
     ids = [by_name[name].topic_id for name in outcome.topics if name in by_name]
     refusals = await mirrors.change(SetTopicState(command.name, ids, _TARGETS[command.action]))
@@ -338,7 +340,7 @@ async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:
 
 
 async def release_registry(mirrors: Mirrors, mirror: Mirror, *, deleted: str = "") -> list[str]:
-    """Returns what a person must do if the registry with the copied schemas cannot be changed now."""
+    """Let the registry with the copied schemas accept new ones. Returns what a person must do if that fails now."""
     try:
         await accept_schemas(mirrors.services, parse_settings(mirror.settings), deleted=deleted)
     except FAILURES as error:

@@ -53,7 +53,7 @@ PROMPT_S = 2.0
 
 
 class Outgoing:
-    """Runs from its creation until `stop`."""
+    """An outgoing mirror with its thread. It runs from its creation until `stop`."""
 
     def __init__(self, mirror: Mirror, settings: MirrorSettings, services: Services) -> None:
         self._mirror = mirror
@@ -61,13 +61,13 @@ class Outgoing:
         self._services = services
         self._problem = ""
         self._refreshed_ms: int | None = None
-        # Of the last check of the topics.
+        # What the last check of the topics has skipped.
         self._skipped: list[Skipped] = []
         self._left_out: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
         self._lasting = Lasting()
         self._copy: OutgoingCopy | None = None
-        # Those of the last connection that had some.
+        # The partitions of the last connection that had some.
         self._former: dict[TopicPartition, SentPartition] = {}
         self._clients: list[Client] = []
         self._is_stopped = threading.Event()

@@ -60,7 +60,7 @@ class OutgoingCopy:
     ) -> None:
         """`former`: the partitions of the last connection."""
         self.partitions: dict[TopicPartition, SentPartition] = {}
-        # Those that the last check of the topics could not begin.
+        # The partitions that the last check of the topics could not begin.
         self.left_out: frozenset[TopicPartition] = frozenset()
         # Whether `partitions` is complete, and whether records were written.
         self.has_begun = self.has_copied = False
@@ -161,7 +161,9 @@ class OutgoingCopy:
             sent.batch_bytes_max = limits.get(name, BATCH_BYTES_MAX)
 
     def _forget(self, name: str, topic_id: str) -> None:
-        """The topic is new at the target. If it was deleted there, copy it again from the first record on."""
+        """Forget what was copied of a topic that is new at the target.
+
+        If it was deleted there, it is copied again from the first record on."""
         entries: list[Entry] = []
         for (topic, known_id, index), offsets in self._table.items():
             if (topic, known_id) == (name, topic_id):
@@ -221,7 +223,9 @@ class OutgoingCopy:
         return copy.partition(index).end_offset if is_from_target else -1
 
     def _led(self, partitions: Sequence[TopicPartition], skip: Skip) -> list[TopicPartition]:
-        """Those that are not copied yet, and have a leader on both sides. Others would delay all until a timeout."""
+        """The partitions that are not copied yet, and have a leader on both sides.
+
+        Others would delay all until a timeout."""
         new = [one for one in partitions if one not in self.partitions]
         there, image = set(self._target.with_leader(map(self._at_target, new))), self._image()
         unreachable = self._target.unreachable(there)

@@ -38,7 +38,9 @@ OFFER_S_MAX = 2.0
 
 
 class GroupRefresher:
-    """Runs from its creation until `stop`. `skipped` has what the last refresh did not copy."""
+    """The thread that copies groups.
+
+    It runs from its creation until `stop`. `skipped` has what the last refresh did not copy."""
 
     def __init__(self, name: str, settings: MirrorSettings, services: Services) -> None:
         self.skipped: list[Skipped] = []
@@ -57,7 +59,7 @@ class GroupRefresher:
             self._changed.notify()
 
     def stop(self) -> None:
-        """Does not wait for the thread."""
+        """Stop the thread, without waiting for it."""
         with self._changed:
             self._is_stopped = True
             self._changed.notify()
@@ -106,7 +108,9 @@ class Translator:
         self._own, self._target = own, target
 
     def __call__(self, partition: TopicPartition, offset: int) -> int | None:
-        """None if nothing was copied yet. Raises ClientError or KafkaError."""
+        """The offset at the target for `offset` here.
+
+        None if nothing was copied yet. Raises ClientError or KafkaError."""
         offsets = self._table.get(partition)
         if offsets is None or (around := offsets.around(offset)) is None:
             return None if offsets is None else offsets.translate(offset)

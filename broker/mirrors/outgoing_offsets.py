@@ -63,7 +63,7 @@ class PartitionOffsets:
         self._key = key
         self._runs = [Run(source, value.offset, value.count) for source, value in sorted(entries.items())]
         self._lost = {source: value.lost for source, value in entries.items() if value.lost}
-        # Of the last batch here. -1 if they are not known.
+        # The leader epoch and checksum of the last batch here. -1 if they are not known.
         self.leader_epoch = entries[max(entries)].epoch if entries else -1
         self.checksum = entries[max(entries)].checksum if entries else -1
 
@@ -113,7 +113,9 @@ class PartitionOffsets:
         return None
 
     def add(self, runs: Sequence[Run], lost: int, *, leader_epoch: int = -1, checksum: int = -1) -> list[Entry]:
-        """Returns what must be written. `lost` offsets before the first run were deleted before they were copied."""
+        """Add copied runs, and return the entries to write to the table.
+
+        `lost` offsets before the first run were deleted before they were copied."""
         self.leader_epoch, self.checksum = leader_epoch, checksum
         step = len(runs) // RUNS_AT_ONCE_MAX + 1
         entries: list[Entry] = []
@@ -132,14 +134,18 @@ class PartitionOffsets:
         return entries
 
     def _least_needed(self) -> set[Run]:
-        """The first entry stays, because it says where the copy begins. So does the newer half."""
+        """The older entries whose removal leaves the smallest gaps.
+
+        The first entry stays, because it says where the copy begins. So does the newer half."""
         runs = self._runs
         older = [index for index in range(1, len(runs) // 2, 2) if runs[index].source not in self._lost]
         older.sort(key=lambda index: runs[index + 1].source - runs[index - 1].source)
         return {runs[index] for index in older[: RUNS_MAX // 8]}
 
     def clear(self) -> list[Entry]:
-        """The topic at the target was deleted. Returns what must be written."""
+        """Forget all entries, because the topic at the target was deleted.
+
+        Returns the tombstones to write to the table."""
         entries: list[Entry] = [(self._encoded_key(run), None) for run in self._runs]
         self._runs.clear()
         self._lost.clear()
@@ -172,7 +178,9 @@ def read_table(target: Client, name: str) -> dict[tuple[str, str, int], Partitio
 
 
 def read_current_table(target: Client, name: str, image: MetadataImage) -> dict[TopicPartition, PartitionOffsets]:
-    """Without the topics that were deleted here. Raises ClientError if the table does not exist."""
+    """The table of a mirror, without the topics that were deleted here.
+
+    Raises ClientError if the table does not exist."""
     return {
         (topic, index): offsets
         for (topic, topic_id, index), offsets in read_table(target, name).items()

@@ -147,7 +147,7 @@ def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BA
 
 
 def batches_of(records: list[Record], batch_bytes_max: int) -> list[CopiedBatch]:
-    """A record above the limit is compressed, as it must have been to get into its log."""
+    """Divide records into batches. A record above the limit is compressed, as it must have been to get into its log."""
     batches: list[CopiedBatch] = []
     _join(batches, records, None, batch_bytes_max)
     for batch in batches:
@@ -171,7 +171,7 @@ def _add(batches: list[CopiedBatch], batch: Buffer, header: BatchHeader, start: 
 
 
 def _size_of(record: Record) -> int:
-    """The most that it needs in a batch."""
+    """An upper bound of the record's size in a batch."""
     size_bytes = RECORD_OVERHEAD_BYTES + len(record.key or b"") + len(record.value or b"")
     for name, value in record.headers:
         size_bytes += HEADER_OVERHEAD_BYTES + len(name.encode(errors="surrogateescape")) + len(value or b"")
@@ -191,7 +191,9 @@ def _whole(header: BatchHeader, block: Buffer) -> CopiedBatch:
 
 
 def _join(batches: list[CopiedBatch], records: list[Record], header: BatchHeader | None, bytes_max: int) -> None:
-    """`header` is that of the batch that has the records, if there is one."""
+    """Add records to the last of `batches`, or to new ones.
+
+    `header` is that of the batch that has the records, if there is one."""
     compression = Compression.NONE if header is None else header.compression
     origin = (-1, -1) if header is None else (header.partition_leader_epoch, header.crc)
     bytes_max = min(bytes_max, JOINED_BYTES_MAX)

@@ -53,11 +53,11 @@ from millstream.protocol.records import Record
 
 logger = logging.getLogger(__name__)
 
-# Of a batch of the table. The target may allow only small ones.
+# The size limit of a batch of the table. The target may allow only small ones.
 ENTRIES_BYTES_MAX = 64 * 1024
 # The size of the first round. A line with 2 KB/s still transfers it before the transaction expires.
 FIRST_ROUND_BYTES = 64 * 1024
-# Before records that were refused are sent again. A leader moves in less time than an operator needs.
+# The pause before records that were refused are sent again. A leader moves in less time than an operator needs.
 FIRST_RETRY_S = 2.0
 FIRST_RETRY_OF_MOVED_S = 0.1
 RETRY_OF_MOVED_S_MAX = 5.0
@@ -78,9 +78,9 @@ class SentPartition:
 
     offsets: PartitionOffsets
     position: int
-    # That of the record before `position`. -1 if it is not known.
+    # The leader epoch of the record before `position`. -1 if it is not known.
     leader_epoch: int = -1
-    # That of the batch before `position`, until it was compared. -1 afterwards, or if it cannot be compared.
+    # The checksum of the batch before `position`, until it was compared. -1 afterwards, or if it cannot be compared.
     checksum: int = -1
     end: int = -1
     high_watermark: int = -1
@@ -127,11 +127,15 @@ class Lasting:
 
 
 class NeedsLongerTransactions(ClientError):
-    """Only a new producer can have another timeout. It must read the table again, so it needs a new connection."""
+    """A large record needs a longer transaction timeout.
+
+    Only a new producer can have another timeout. It must read the table again, so it needs a new connection."""
 
 
 class Rounds:
-    """All methods raise ClientError or KafkaError. Nothing of the open transaction stays then."""
+    """Copies records to the target, one transaction at a time.
+
+    All methods raise ClientError or KafkaError. Nothing of the open transaction stays then."""
 
     def __init__(
         self, name: str, cluster_id: str, settings: MirrorSettings, lasting: Lasting, own: Client, target: Client
@@ -179,7 +183,8 @@ class Rounds:
         return sum(batch.size_bytes for batches in written.values() for batch in batches)
 
     def _next_in_turn(self, wanted: list[TopicPartition]) -> list[TopicPartition]:
-        """Either some of those whose last attempt has ended a transaction, or the others.
+        """The partitions of the next round: either some of those whose last attempt has ended a transaction, or the
+        others.
 
         A request without an answer counts against all its partitions. Trying half of them finds the healthy ones."""
         failures = {one: found.failures for one in wanted if (found := self._refusals.get(one)) and found.has_aborted}
@@ -254,7 +259,9 @@ class Rounds:
         return True
 
     def _stop(self, partition: TopicPartition, sent: SentPartition) -> None:
-        """Later records would follow after a gap."""
+        """Stop copying a partition of which this cluster has lost copied records.
+
+        Later records would follow after a gap."""
         why = (
             f"this cluster has lost some of the records before offset {sent.position}, which were copied already. To "
             "copy what is here now, delete the topic there"
@@ -321,7 +328,9 @@ class Rounds:
         return min(extra_s, self._producer.timeout_ms / 1000)
 
     def _put_back(self, batches: Mapping[TopicPartition, list[CopiedBatch]], error: Exception, took_s: float) -> None:
-        """Large records, or else the partitions without an answer, must not spoil each further round."""
+        """After a failed round, postpone the partitions with large records, or else those without an answer.
+
+        They must not spoil each further round."""
         whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
         if not whys and isinstance(error, WriteTimedOut):
             silent = set(error.partitions)
@@ -388,7 +397,9 @@ class Rounds:
             sent.complete_s = sent.advanced_s
 
     def _refuse(self, partition: TopicPartition, error: KafkaError, *, aborted_after_s: float | None = None) -> None:
-        """After an attempt that has ended the transaction, the other partitions get at least as long as it took."""
+        """Note a refusal, and choose when the partition is tried again.
+
+        After an attempt that has ended the transaction, the other partitions get at least as long as it took."""
         known = self._refusals.get(partition)
         failures = 1 if known is None else known.failures + 1
         if failures == 1 and not error.code.retriable:

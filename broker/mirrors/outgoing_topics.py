@@ -118,7 +118,9 @@ def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]]
 def copy_topic_settings(
     settings: MirrorSettings, here: Mapping[str, Configs], skip: Skip, target: Client
 ) -> dict[str, int]:
-    """`here` has the settings of topics that exist at the target. Returns their limits for a batch there, if known."""
+    """Copy the settings of topics to the target.
+
+    `here` has the settings of topics that exist at the target. Returns their limits for a batch there, if known."""
     if not here:
         return {}
     if ApiKey.DESCRIBE_CONFIGS not in target.any().api_versions:

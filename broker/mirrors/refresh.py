@@ -36,7 +36,7 @@ from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 logger = logging.getLogger(__name__)
 
-# In this order.
+# The functions that each refresh calls, in this order.
 SYNCS = (
     sync_schemas,
     sync_partitions,
@@ -94,7 +94,7 @@ class Refresher:
             await asyncio.sleep(pause_s)
 
     async def refresh(self) -> None:
-        """Raises ClientError or KafkaError."""
+        """Run one refresh. Raises ClientError or KafkaError."""
         link, image = self._link, self._services.metadata.image
         metadata = await link.source.metadata()
         try:
@@ -129,7 +129,9 @@ class Refresher:
         }
 
     async def _find_deleted(self, metadata: SourceMetadata) -> None:
-        """Topics that were deleted at the source, or deleted and created again. Their copies are never deleted."""
+        """Fail the copies of topics that were deleted at the source, or deleted and created again.
+
+        Their copies are never deleted."""
         image = self._services.metadata.image
         copies = self._copies(image)
         absent = frozenset(
@@ -171,7 +173,7 @@ def wanted_topics(settings: MirrorSettings, metadata: SourceMetadata) -> dict[st
 def new_topics(
     mirror: str, wanted: Mapping[str, MetadataResponseTopic], image: MetadataImage
 ) -> dict[str, MetadataResponseTopic]:
-    """Those that this mirror does not copy yet."""
+    """The topics in `wanted` that this mirror does not copy yet."""
     copied = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == mirror}
     known = image.topics_by_name
     return {name: topic for name, topic in wanted.items() if name not in known or known[name].topic_id not in copied}

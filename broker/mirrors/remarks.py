@@ -32,5 +32,5 @@ def skipped_by(work: Callable[[Skip], None]) -> list[Skipped]:
 
 
 def name_first(names: Sequence[str], kind: str = "topics") -> str:
-    """One line is enough for thousands of topics."""
+    """The first name, and how many more there are. One line is enough for thousands of topics."""
     return names[0] if len(names) == 1 else f"{names[0]} and {len(names) - 1} more {kind}"

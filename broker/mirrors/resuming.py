@@ -41,7 +41,7 @@ UNPROVEN = (
 
 
 async def resume_failed(run: MirrorRun, report: Report) -> None:
-    """Raises ClientError or KafkaError."""
+    """Resume failed copies whose source has the same history again. Raises ClientError or KafkaError."""
     failed = failed_partitions(run)
     failed = random.sample(failed, min(len(failed), COMPARED_MAX))
     if not failed:
@@ -60,8 +60,9 @@ async def resume_failed(run: MirrorRun, report: Report) -> None:
 
 
 def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
-    """Those that can be compared now: the source has their topic, and both sides a leader. Asking for the offsets of
-    others would take until a timeout, and fail for all."""
+    """The failed partitions that can be compared now: the source has their topic, and both sides a leader.
+
+    Asking for the offsets of others would take until a timeout, and fail for all."""
     image, found = run.image, []
     for copy in image.mirror_topics.values():
         topic = image.topics_by_id.get(copy.topic_id)
@@ -91,7 +92,9 @@ def _absent_before(run: MirrorRun) -> frozenset[str]:
 
 
 class _Comparison:
-    """`absent_before`: topics that have only failed because the source did not show them.
+    """Compares failed copies with their source.
+
+    `absent_before`: topics that have only failed because the source did not show them.
 
     `unproven` gets the compacted partitions of which the source has as many records, but perhaps others."""
 

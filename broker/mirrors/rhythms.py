@@ -42,12 +42,12 @@ class Rhythm(NamedTuple):
 
     @property
     def is_worth_waiting(self) -> bool:
-        """The other clients are stopped meanwhile."""
+        """Whether enough pauses show this rhythm to justify a wait. The other clients are stopped meanwhile."""
         return self.pause_s <= PATIENCE_S * self.pauses
 
 
 def read_rhythms(client: Client, partitions: Collection[TopicPartition]) -> dict[str, Rhythm]:
-    """Of the topics whose next record would not be overdue. Raises ClientError or KafkaError."""
+    """The rhythms of the topics whose next record would not be overdue. Raises ClientError or KafkaError."""
     now_s, until_s = time.time(), time.monotonic() + ASKING_S_MAX
 
     def first_times(wanted: Collection[TopicPartition], age_s: float) -> dict[TopicPartition, float]:

@@ -74,7 +74,7 @@ class OwnRegistry:
 
 
 class OtherRegistry:
-    """The one of `schema.registry.url`, which can name several nodes. The first one that answers is enough.
+    """The registry at `schema.registry.url`, which can name several nodes. The first one that answers is enough.
 
     Their certificates can have the authority of the brokers."""
 
@@ -218,7 +218,7 @@ def missing_schemas(source: Registry, target: Registry) -> list[str]:
 
 
 def _meaning(schema: Schema) -> object:
-    """Registries format schemas in different ways."""
+    """The content of a schema without its formatting, in which registries differ."""
     text = str(schema.get("schema", ""))
     try:
         return json.loads(text)
@@ -239,7 +239,9 @@ def _read_schemas(registry: Registry) -> dict[Version, dict[str, Any]]:
 
 
 def _read_all(registry: Registry, parameters: str) -> dict[Version, Schema]:
-    """Empty if the registry cannot list them, such as that of Redpanda, or does not know contexts."""
+    """List all schemas, page by page.
+
+    Empty if the registry cannot list them, such as that of Redpanda, or does not know contexts."""
     found: dict[Version, Schema] = {}
     while True:
         page = registry.ask(
@@ -264,13 +266,17 @@ def _read_by_subject(registry: Registry) -> dict[Version, dict[str, Any]]:
 
 
 def _is_deleted(registry: Registry, version: Version) -> bool:
-    """A list that was read in pages lacks a schema if another one was deleted meanwhile. So ask for this one."""
+    """Whether this version is really deleted.
+
+    A list that was read in pages lacks a schema if another one was deleted meanwhile. So ask for this one."""
     found = registry.ask("GET", _path_of(version))
     return found is None or found["subject"] != version[0]  # it can be found in another context
 
 
 def _after_their_references(schemas: Mapping[Version, Schema]) -> list[Version]:
-    """A schema can only be registered after those that it refers to."""
+    """The versions in an order in which they can be registered.
+
+    A schema can only be registered after those that it refers to."""
     by_id = sorted(schemas, key=lambda version: (schemas[version]["id"], version))
     references = {version: _references(version, schemas[version]) for version in by_id}
     try:
@@ -310,7 +316,7 @@ def _numbers_there(
 
 
 def _with_references(version: Version, schema: Schema, numbers: Mapping[Version, int]) -> Schema:
-    """With the versions that the references have at the target."""
+    """The schema with the versions that the references have at the target."""
     references = schema.get("references") or ()
     changed = [
         {**each, "version": numbers.get(referenced, each["version"])}
@@ -397,7 +403,9 @@ def _ask(target: Registry, skip: Skip, version: Version, method: str, path: str,
 
 
 def _copy_config(source: Registry, target: Registry, subject: str, skip: Skip, *, there: str | None = None) -> None:
-    """An empty subject means the settings for all subjects. `there`: its name at the target, if that is another one."""
+    """Copy the settings of one subject.
+
+    An empty subject means the settings for all subjects. `there`: its name at the target, if that is another one."""
     path = _path("config", subject if there is None else there)
     config, known = source.ask("GET", _path("config", subject)), target.ask("GET", path)
     if config is None or config == known:

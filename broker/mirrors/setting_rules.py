@@ -30,7 +30,7 @@ EXCLUDED = "topic.properties.exclude has it"
 
 
 class Difference(NamedTuple):
-    """The values in effect. None: this side does not have the setting."""
+    """A setting with different values in effect on the two sides. None means that a side does not have it."""
 
     setting: str
     source: str | None
@@ -57,7 +57,9 @@ def differences(source: Configs, copy: Configs) -> list[Difference]:
 
 
 def _meaning(text: str) -> object:
-    """Brokers write numbers and lists in different ways, such as 5.0E-4 and `delete, compact`."""
+    """A value in a form that can be compared.
+
+    Brokers write numbers and lists in different ways, such as 5.0E-4 and `delete, compact`."""
     for number in (int, float):
         try:
             return number(text)

@@ -31,7 +31,8 @@ NO_REGISTRY = "this cluster has no schema registry. Set schema.registry.enable=t
 PREFIX = "mirror.topic.prefix"
 TOKEN_URL = "sasl.oauthbearer.token.endpoint.url"
 _SECRET = re.compile(r"pass|secret|jaas|keystore\.key|token|credential|private|user\.info", re.IGNORECASE)
-# Those of a Kafka client that say how to connect. Others are refused, because they would have no effect.
+# Prefixes of the settings of a Kafka client that say how to connect. Others are refused, because they would have no
+# effect.
 _CONNECTION = ("security.protocol", "sasl.", "ssl.")
 
 
@@ -119,7 +120,7 @@ class MirrorSettings:
 
     @cached_property
     def bootstrap(self) -> Bootstrap:
-        """Raises ConfigError or ClientError."""
+        """How a client connects to the other cluster. Raises ConfigError or ClientError."""
         return Bootstrap(
             parse_addresses(",".join(self.bootstrap_servers)),
             self.request_timeout_ms / 1000,
@@ -171,7 +172,7 @@ def _matchers(text: str) -> list[Callable[[str], bool]]:
 
 
 def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
-    """Raises ConfigError with a sentence for the user."""
+    """Parse and check the settings of a mirror. Raises ConfigError with a sentence for the user."""
     values: dict[str, Any] = {}
     for name, text in texts.items():
         require_known(name)

@@ -35,7 +35,9 @@ class SourceLeader:
 
 @dataclass(frozen=True, slots=True)
 class SourceMetadata:
-    """`topics` has the topics that the source shows, by the names of their copies. Without a prefix, the names are the
+    """The brokers and topics of the source.
+
+    `topics` has the topics that the source shows, by the names of their copies. Without a prefix, the names are the
     same. `hidden`: those with an error, such as a missing permission."""
 
     cluster_id: str
@@ -46,7 +48,7 @@ class SourceMetadata:
     has_reliable_epochs: bool = True
 
     def leader(self, topic: str, partition: int) -> SourceLeader | None:
-        """None if the partition has no leader, or does not exist."""
+        """The leader of a partition at the source. None if it has no leader, or does not exist."""
         for found in self.topics[topic].partitions if topic in self.topics else ():
             if found.partition_index == partition and not found.error_code and found.leader_id in self.brokers:
                 return SourceLeader(found.leader_id, found.leader_epoch)
@@ -54,7 +56,9 @@ class SourceMetadata:
 
 
 class Source:
-    """`ask` runs blocking code with a client of the source. Only one call runs at a time."""
+    """The thread for requests to the source.
+
+    `ask` runs blocking code with a client of the source. Only one call runs at a time."""
 
     def __init__(self, name: str, settings: MirrorSettings) -> None:
         self.forget()
@@ -72,7 +76,9 @@ class Source:
         self._thread.start()
 
     def forget(self) -> None:
-        """Another node has refreshed the mirror since. What was removed there can have been created here again."""
+        """Forget what earlier refreshes have seen, because another node has refreshed the mirror since.
+
+        What was removed there can have been created here again."""
         # The settings that were set on the topics there, by copy, and those of them that are not set any more.
         self.topic_settings: dict[str, Mapping[str, str]] = {}
         # The values of the source's brokers that the mirror has set on the copies.
@@ -85,7 +91,7 @@ class Source:
         self.idle_registry = Absences[str]()
 
     async def ask(self, work: Callable[[Client], T]) -> T:
-        """Raises ClientError or KafkaError."""
+        """Run `work` on the thread, and return its result. Raises ClientError or KafkaError."""
         if self._is_stopped:
             raise ClientError(STOPPING)  # the thread takes no more calls
         answer: asyncio.Future[T] = self._loop.create_future()
@@ -93,7 +99,7 @@ class Source:
         return await answer
 
     async def metadata(self, topics: list[str] | None = None) -> SourceMetadata:
-        """`topics` are names of copies. Without them, those of all topics."""
+        """The source's metadata of these topics, or else of all. `topics` are names of copies."""
         return await self.ask(lambda client: read_metadata(client, self._settings, topics))
 
     def connection_to(self, address: Address) -> Connection:
@@ -173,7 +179,7 @@ def _settle(answer: asyncio.Future[Any], result: Any, problem: BaseException | N
 
 
 def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | None = None) -> SourceMetadata:
-    """`topics` are names of copies. Without them, those of all topics. Blocks."""
+    """Request the source's metadata of these topics, or else of all. `topics` are names of copies. Blocks."""
     names = None if topics is None else [settings.source_name(topic) for topic in topics]
     response: MetadataResponse = client.metadata(names)
     named = [(settings.copy_name(topic.name or ""), topic) for topic in response.topics]

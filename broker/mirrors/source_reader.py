@@ -42,7 +42,7 @@ from millstream.protocol.records import Buffer, is_legacy, read_batch_header
 
 logger = logging.getLogger(__name__)
 
-# Records that were received and are not on the disk yet. The thread then waits.
+# The limit of records that were received and are not on the disk yet. Above it, the thread waits.
 UNSTORED_BYTES_MAX = 32 * 1024 * 1024
 # With a limited rate, one answer has as much as the mirror may copy in this time.
 ANSWER_S_MAX = 0.05
@@ -55,7 +55,7 @@ THROTTLED_ANSWERS_MAX = 10
 # After this time, the partitions that were compared already get an answer.
 COMPARING_S_MAX = 5.0
 FETCH_BY_ID_MIN_VERSION = 13
-# Current leader epochs in requests.
+# The first version with current leader epochs in requests.
 FENCING_MIN_VERSION = 2
 
 PartitionKey = tuple[str, int]
@@ -172,7 +172,9 @@ class Pace:
 
 
 class SourceReader:
-    """`deliver` is called on the thread. `connect` may take as long as a timeout, so the thread calls it."""
+    """The thread that fetches from one broker of the source.
+
+    `deliver` is called on the thread. `connect` may take as long as a timeout, so the thread calls it."""
 
     def __init__(
         self,
@@ -209,7 +211,7 @@ class SourceReader:
                 del self._positions[position.key]
 
     def stored(self, size_bytes: int) -> None:
-        """Delivered records are on the disk, or were dropped."""
+        """Note that delivered records are on the disk, or were dropped."""
         with self._changed:
             self._unstored_bytes -= size_bytes
             self._changed.notify()
@@ -337,7 +339,9 @@ class SourceReader:
         bytes_max: int,
         wait_ms: int,
     ) -> list[tuple[Position, PartitionData]]:
-        """`offset` replaces that of the positions. Empty if the mirror exceeds a quota of the source."""
+        """Send one Fetch request, and return the data for each position.
+
+        `offset` replaces that of the positions. Empty if the mirror exceeds a quota of the source."""
         by_id = connection.version(ApiKey.FETCH) >= FETCH_BY_ID_MIN_VERSION and all(any(p.topic_id) for p in positions)
         topics: list[FetchTopic] = []
         for each in positions:
@@ -428,7 +432,9 @@ class SourceReader:
 
 
 def _is_last_batch(records: Buffer, position: Position) -> bool:
-    """Whether the checksum shows that it is. A topic that was compacted once can lack the batch."""
+    """Whether `records` begin with the last batch of the copy, by its checksum.
+
+    A topic that was compacted once can lack the batch."""
     if is_legacy(records, 0):
         return False
     header = read_batch_header(records)

@@ -64,14 +64,16 @@ async def describe(mirrors: Mirrors, command: DescribeMirrors) -> list[MirrorSta
 
 
 async def describe_one(mirrors: Mirrors, name: str) -> MirrorStatus:
-    """Raises KafkaError if there is no mirror with this name."""
+    """The status of one mirror. Raises KafkaError if there is no mirror with this name."""
     mirrors.known(name)
     [status] = await describe(mirrors, DescribeMirrors(name))
     return status
 
 
 async def _ask(services: Services, node_id: int, question: Command) -> list[MirrorStatus]:
-    """Empty if the node does not answer. Its partitions then have no details."""
+    """Ask one node for the status of mirrors.
+
+    Empty if the node does not answer. Its partitions then have no details."""
     response = await ask_node(
         services,
         node_id,
@@ -194,7 +196,9 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
 
 
 def _ends(services: Services, settings: MirrorSettings) -> Steps[dict[str, dict[int, int]]]:
-    """The thread of an outgoing mirror learns of new records only while its target answers."""
+    """The high watermarks of the mirror's partitions that this node leads.
+
+    The thread of an outgoing mirror learns of new records only while its target answers."""
     ends: dict[str, dict[int, int]] = {}
     with suppress(KafkaError):  # matching the names takes too long. The thread reports that
         for partition in list(services.partitions):
@@ -205,7 +209,7 @@ def _ends(services: Services, settings: MirrorSettings) -> Steps[dict[str, dict[
 
 
 def _delay(copy: CopiedPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
-    """`lag` and `behind_ms`."""
+    """How far a copy is behind: the `lag` and `behind_ms` of its status."""
     progress = copy.progress
     lag = max(0, progress.source_end - copy.durable_end_offset) if progress.source_end >= 0 else None
     if progress.complete_s is None:
@@ -275,7 +279,9 @@ def _merged(
 
 
 def _complete_outgoing(status: MirrorStatus, ends: Mapping[tuple[str, int], int]) -> None:
-    """`ends` are the high watermarks that the leaders have reported."""
+    """Add the lags and totals to the status of an outgoing mirror.
+
+    `ends` are the high watermarks that the leaders have reported."""
     if status.node_id < 0:
         status.problem = status.problem or "the node that runs this mirror has not begun, or does not answer"
     for topic in status.topics:

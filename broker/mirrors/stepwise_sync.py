@@ -32,7 +32,9 @@ _msync.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
 
 def sync_in_steps(ranges: Iterable[UnsyncedRange], duration_s_max: float) -> None:
-    """Call it on a worker thread. Ends early if the time is up or a step fails. `SegmentSync` reports a failure."""
+    """Sync these ranges in small steps.
+
+    Call it on a worker thread. Ends early if the time is up or a step fails. `SegmentSync` reports a failure."""
     ends_at_s = time.monotonic() + duration_s_max
     with suppress(StorageError):
         for sync, path, start, end in ranges:

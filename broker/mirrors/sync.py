@@ -33,7 +33,7 @@ async def on_both(run: MirrorRun, work: Callable[[Client, Client], T]) -> T:
 
 
 async def sync_cluster_settings(run: MirrorRun) -> None:
-    """They are only named."""
+    """Report differences in cluster-wide settings and numbers of replicas. Nothing is copied."""
     if topics := [run.settings.source_name(run.name_of(topic)) for topic in run.topics()]:
         await on_both(run, partial(name_fewer_replicas, run.settings, topics, run.skip))
         await on_both(run, partial(name_cluster_differences, run.skip))

@@ -77,7 +77,7 @@ class _SettingsCopier:
         self._remarks = Remarks()
 
     def copy_all(self, described: Mapping[str, Configs]) -> None:
-        """`described`: the settings of the source by copy."""
+        """Copy the settings of all topics. `described` has those of the source, by the name of the copy."""
         run = self._run
         former = run.source.topic_settings
         absent = {

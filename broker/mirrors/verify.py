@@ -57,7 +57,9 @@ _UNREAD_KINDS = (UNREAD, "acls", "group settings")
 
 @dataclass(slots=True)
 class Report:
-    """`excluded`: differences that settings of either side ask for. `unchecked`: what could not be compared."""
+    """The result of a comparison.
+
+    `excluded`: differences that settings of either side ask for. `unchecked`: what could not be compared."""
 
     differences: list[Skipped] = field(default_factory=list)
     excluded: list[Skipped] = field(default_factory=list)
@@ -68,7 +70,9 @@ class Report:
 
 
 class Verifier:
-    """`source` has the originals and `target` the copies, in both directions. `topics` are names at the source.
+    """Compares the two clusters of a mirror.
+
+    `source` has the originals and `target` the copies, in both directions. `topics` are names at the source.
 
     `promoted` has the offsets at which promoted copies ended. The methods add to `report`, and raise ClientError or
     KafkaError only if a whole cluster cannot be read."""
@@ -101,7 +105,7 @@ class Verifier:
                 self._compare(source, copy, lambda stretches: sampled(stretches, 2, SPOT_OFFSETS))
 
     def check_records(self, samples: int | None, advance: Callable[[int], None]) -> None:
-        """All records, or `samples` stretches of each partition. `advance` counts the partitions."""
+        """Compare all records, or `samples` stretches of each partition. `advance` counts the partitions."""
         for source, copy in self._pairs(self._differs):
             with self._checking(RECORDS, str(source.log)):
                 self._compare(
@@ -115,7 +119,7 @@ class Verifier:
             self.report.unchecked += self._late.doubts
 
     def check_the_rest(self, registries: tuple[Registry, Registry] | None) -> None:
-        """Settings, groups, permissions and schemas. `registries`: those of source and target."""
+        """Compare settings, groups, permissions and schemas. `registries`: those of source and target."""
         with self._checking("topic settings", "all"):
             self._compare_settings()
         with self._checking("replicas", "all"):
@@ -256,7 +260,7 @@ class Verifier:
 
     @cached_property
     def _configs(self) -> tuple[Mapping[str, Configs], Mapping[str, Configs]]:
-        """Those that source and target show."""
+        """The settings of the topics, as source and target show them."""
 
         def shown(client: Client, names: list[str]) -> Mapping[str, Configs]:
             has_api = ApiKey.DESCRIBE_CONFIGS in client.any().api_versions
@@ -339,12 +343,12 @@ def _expired_before_ms(
 
 
 def _lead_to_same_record(log: Log, lower: int, higher: int) -> bool:
-    """Only markers, aborted or deleted records are between the two offsets."""
+    """Whether only markers, aborted or deleted records are between the two offsets."""
     return higher <= log.end() and next(log.records(max(lower, log.start()), higher), None) is None
 
 
 def _sides(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartition, Side]:
-    """Of those that have a leader."""
+    """The offset ranges of the partitions that have a leader."""
     led = client.with_leader(partitions)
     starts, high_watermarks = first_offsets(client, led), end_offsets(client, led)
     ends = end_offsets(client, led, read_committed=True)
@@ -354,7 +358,7 @@ def _sides(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartit
 def _offsets(
     client: Client, group: str, topics: Collection[str], *, is_share: bool
 ) -> dict[TopicPartition, SharePosition]:
-    """Other groups than share groups finish their records in order."""
+    """How far a group has read. Other groups than share groups finish their records in order."""
     try:
         if is_share:
             return share_positions(client, group, topics)

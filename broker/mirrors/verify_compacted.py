@@ -45,7 +45,7 @@ class NewestValues:
                 self._halve()
 
     def forget_those_of_the_copy(self) -> None:
-        """The copy can still have keys that retention has deleted at the source."""
+        """Forget the keys that only the copy has. Retention may have deleted them at the source."""
         ours, theirs = self._newest
         self._newest[1] = {key: newest for key, newest in theirs.items() if key in ours}
 
@@ -101,7 +101,9 @@ class LoneRecords:
         return max(end - SEARCHED_OFFSETS_MAX, min(lone.offsets[side] for lone in self._lone.values()))
 
     def search(self, side: int, start: int, records: Iterable[Record]) -> None:
-        """`records` are those from `start` to the end of the partition."""
+        """Forget the lone records whose key has a later record on this side.
+
+        `records` are those from `start` to the end of the partition."""
         size_bytes = 0
         for record in records:
             if (lone := self._lone.get(hash(record.key))) and lone.offsets[side] < record.offset:
@@ -112,7 +114,7 @@ class LoneRecords:
         self._searched[side] = start
 
     def result(self) -> tuple[list[Lone], int]:
-        """Those that compaction cannot have removed from the other side, and how many are left in doubt."""
+        """The records that compaction cannot have removed from the other side, and how many are left in doubt."""
         certain = [
             lone
             for lone in self._lone.values()

@@ -54,7 +54,9 @@ class Side(NamedTuple):
 
 
 def stretches_of(runs: Sequence[Run], start: int) -> list[Stretch]:
-    """From the table of an outgoing mirror. The source has deleted the records before `start`."""
+    """The stretches to compare, from the table of an outgoing mirror.
+
+    The source has deleted the records before `start`."""
     found, source, copy = [], start, runs[0].target if runs else 0
     for run in runs:
         if max(start, source) < run.source or (start <= source and copy < run.target):
@@ -94,7 +96,9 @@ class Cleanup(NamedTuple):
 
 
 class Comparison:
-    """All methods raise ClientError or KafkaError. Records from `late_from` on are not missed in the copy."""
+    """Compares the records of one partition and its copy.
+
+    All methods raise ClientError or KafkaError. Records from `late_from` on are not missed in the copy."""
 
     def __init__(
         self,
@@ -189,7 +193,9 @@ class Comparison:
         return ours.timestamp > time.time() * 1000 - self._compaction_lag_ms
 
     def _paired(self, stretch: Stretch, source: Iterator[Record], copy: Iterator[Record]) -> Iterator[_Pair]:
-        """Without the records that the source has deleted, and those that the copy may have deleted."""
+        """Pair the records of both sides.
+
+        Leaves out those that the source has deleted, and those that the copy may have deleted."""
         shift, deleted = stretch.shift, self._sides[1].start
         if stretch.is_aligned:
             if stretch.copy.start < deleted:
@@ -215,12 +221,14 @@ class Comparison:
         return record.timestamp < self._expired_before_ms
 
     def _may_lack(self, record: Record) -> bool:
-        """Counts the record if the copy may."""
+        """Whether the copy may lack this record, because it has expired. If so, it is counted."""
         self.expired += (is_expired := self._is_expired(record))
         return is_expired
 
     def _add_other_values(self, differing: dict[int, int], last: Stretch) -> None:
-        """A later record of a key can have replaced it on one side, also while the others were read."""
+        """Report the keys whose newest values still differ.
+
+        A later record of a key can have replaced it on one side, also while the others were read."""
         for side, start in zip(self._sides, (min(last.source.stop, self._late_from), last.copy.stop), strict=True):
             for record in side.log.records(max(start, side.start), side.log.end()) if differing else ():
                 differing.pop(hash(record.key), None)
