@@ -172,7 +172,9 @@ class Coordinators:
         return self._core.publisher.image.resource_configs(RESOURCE_GROUP, group_id)
 
     def _configs_of_share_group(self, group_id: str) -> Mapping[str, str]:
-        """Former versions cannot read the states of records that wait for a dead letter."""
+        """The settings of a share group, without its dead letter queue while share.version is too low.
+
+        Former versions cannot read the states of records that wait for a dead letter."""
         from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 
         configs = self._configs_of_group(group_id)
@@ -184,14 +186,16 @@ class Coordinators:
         return configs
 
     async def _create_topic(self, name: str, configs: Mapping[str, str]) -> None:
-        """The topic may exist already. Raises KafkaError."""
+        """Create a topic, unless it exists. Raises KafkaError."""
         session = internal_session(self._core.dynamic_config.static.node_id)
         errors = await self._metadata.controller.create_missing_topics([NewTopic(name, configs=configs)], session)
         for error in errors.values():
             raise error
 
     def share_partitions_in_use(self) -> SharePartitionManager | None:
-        """None until a share group reads from this node, or a share coordinator names one."""
+        """The manager of share partitions, without creating it.
+
+        None until a share group reads from this node, or a share coordinator names one."""
         return self.__dict__.get("_share_partitions")
 
     def findings(self) -> list[Finding]:

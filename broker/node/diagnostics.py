@@ -61,7 +61,7 @@ def _describe_partitions(partitions: PartitionTable) -> Iterator[str]:
 
 
 def _describe_waiters(partition: Partition) -> str:
-    """Empty if no request waits for the partition."""
+    """A line about the requests that wait for the partition. Empty if there are none."""
     waiting = {"fetch requests": partition.readers.subscriber_count}
     if partition.leading is not None:
         waiting["writes waiting for replicas"] = len(partition.leading.committed)

@@ -153,7 +153,9 @@ class Housekeeping:
             self._checkpoint_failure = ""
 
     def _checkpoint_failed(self, error: StorageError) -> None:
-        """No data is lost: the journal keeps its entries until a checkpoint succeeds. Logs only the first failure."""
+        """Schedule another attempt after a failed checkpoint.
+
+        No data is lost: the journal keeps its entries until a checkpoint succeeds. Logs only the first failure."""
         self._retry_not_before_ms = self._clock.monotonic_ms() + CHECKPOINT_RETRY_MS
         if self._checkpoint_failure:
             return
@@ -186,7 +188,7 @@ class Housekeeping:
                 self._checkpoint_failed(error)
 
     async def _sync(self, steps: Steps[Checkpoint]) -> Checkpoint:
-        """Only one at a time: the caller holds the lock."""
+        """Run a checkpoint. Only one at a time: the caller holds the lock."""
         checkpoint = await self._slices.run(steps)
         # The recovery points must not be ahead of the synced journal. After a crash and a truncation, the replay could
         # otherwise mistake old records for new ones at the same offsets.
@@ -209,13 +211,15 @@ class Housekeeping:
         await self._slices.run(self._logs.expire_producers(self._clock.expiry_ms(), expiration_ms))
 
     async def _free_space(self, logs: list[PartitionLog]) -> None:
-        """The files of deleted segments stay until the new start of their log is durable."""
+        """Make a checkpoint of these logs, and remove deleted files.
+
+        The files of deleted segments stay until the new start of their log is durable."""
         if logs:
             await self._sync_now(logs)
             await self._remove_deleted()
 
     def _retain(self, partition: Partition) -> bool:
-        """Returns whether segments were deleted."""
+        """Apply retention to one partition. Returns whether segments were deleted."""
         log = partition.log
         if log.failure:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
@@ -267,7 +271,7 @@ class Housekeeping:
         return list(self._cleaner.candidates(self._clock.now_ms(), self._high_watermark_of))
 
     async def _compact_one(self, work: Cleanable) -> bool:
-        """Returns False if the next compaction should wait for the back-off."""
+        """Compact one log. Returns False if the next compaction should wait for the back-off."""
         if work.log is self._cleaner.repairing:
             return True
         self._compacting = work.log
@@ -353,7 +357,9 @@ class Housekeeping:
         self._descriptors.check()
 
     async def _remove_deleted(self) -> None:
-        """On a disk that is nearly full, files do not wait for `file.delete.delay.ms`."""
+        """Remove the files of deleted segments and logs.
+
+        On a disk that is nearly full, files do not wait for `file.delete.delay.ms`."""
         if self._logs.disk.reserve.is_in_use:
             # Operators delete records or shorten the retention now. Segments stay until a checkpoint.
             await self.apply_retention()

@@ -16,7 +16,7 @@ CONNECTIONS_FOR_NODES = 64
 
 
 class NodeListeners:
-    """`connections_max` is the number of file descriptors that connections may use."""
+    """All listeners of a node. `connections_max` is the number of file descriptors that connections may use."""
 
     def __init__(self, config: BrokerConfig, security: NodeSecurity, *, connections_max: int) -> None:
         self._config = config
@@ -46,7 +46,9 @@ class NodeListeners:
                 await listener.start()
 
     async def check_addresses(self, metadata_settings: Iterable[ListenerSetting]) -> None:
-        """Raises OSError if a port is in use, or an address cannot be used."""
+        """Try to bind all addresses, and release them again.
+
+        Raises OSError if a port is in use, or an address cannot be used."""
         loop = asyncio.get_running_loop()
         for setting in (*self._config.listeners, *metadata_settings):
             host = "" if setting.is_wildcard else setting.host

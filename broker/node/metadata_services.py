@@ -52,7 +52,9 @@ LEARNERS_LISTENER = "METADATA"
 
 
 class MetadataServices:
-    """If not `may_begin_cluster`, this node only joins a cluster that exists already.
+    """The metadata log and the controller of a node.
+
+    If not `may_begin_cluster`, this node only joins a cluster that exists already.
 
     `on_unusable_settings` gets the reason why this node can never join its cluster."""
 
@@ -162,7 +164,7 @@ class MetadataServices:
         )
 
     def _log_does_not_arrive(self) -> None:
-        """A controller has accepted this node for seconds, but no Raft message has come in."""
+        """Report that a controller has accepted this node for seconds, but no Raft message has come in."""
         senders = self.controller_senders
         if senders is not None and senders.refused and not self.services.state.serves_clients:
             advice = "add it to super.users"
@@ -263,12 +265,14 @@ class MetadataServices:
     ) -> None:
         """Register with the controller as a broker that clients reach at `endpoints`.
 
-        `may_lack_records`: the data directory counts as an old copy."""
+        `may_lack_records`: the data directory counts as an old backup."""
         self.lifecycle.set_directory_state(0 if may_lack_records else self.quorum.start_index, replica_files)
         await self.lifecycle.start(endpoints)
 
     async def stop(self) -> None:
-        """Call it after `lifecycle.shut_down`, when nothing sends requests to the controller any more."""
+        """Stop the metadata services.
+
+        Call it after `lifecycle.shut_down`, when nothing sends requests to the controller any more."""
         await self.lifecycle.stop()
         await self.quorum.transfer_leadership()
         await self._joiner.stop()

@@ -15,14 +15,14 @@ from millstream.broker.metadata_log import WrongDirectory
 from millstream.wal import Filesystem, StorageError, committed_kinds
 
 CHECKPOINT_SUFFIX = "-checkpoint"
-# The first line of each. Damaged files have none of this form, or no second line.
+# Match the version in the first line of a file. Damaged files have no such line, or no second line.
 _OF_CHECKPOINT = re.compile(rb"([0-9]{1,4})\n.")
 _OF_PARTITION = re.compile(rb"version: ([0-9]{1,4})\n.")
 PARTITION_VERSION = 0
 
 
 def refuse_newer_files(filesystem: Filesystem, data: str, names: Sequence[str], partitions: Sequence[str]) -> None:
-    """`names` are those in the directory `data`. Raises WrongDirectory."""
+    """Raises WrongDirectory if a checkpoint or partition has a newer format. `names` are the files in `data`."""
     disk = Disk(filesystem, 1)
     try:
         for name in names:
@@ -42,7 +42,9 @@ def _check_version(disk: Disk, path: str, first_line: re.Pattern[bytes], version
 
 
 def refuse_newer_entries(filesystem: Filesystem, directory: str) -> None:
-    """`directory` is that of the journal. Raises WrongDirectory, and StorageError if an entry is damaged."""
+    """Raises WrongDirectory if the journal in `directory` has unknown kinds of entries.
+
+    Raises StorageError if an entry is damaged."""
     if unknown := committed_kinds(filesystem, directory).difference(journal_entries.KINDS):
         raise _newer(f"{directory} has entries of kind {min(unknown)}")
 

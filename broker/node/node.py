@@ -109,7 +109,7 @@ class Node:
         # Why the node requests its own stop after a disk failure. A clean `stop` is then impossible: call `leave`.
         self.failure = ""
         self._state = NodeState(waits_for_controller=config.is_broker)
-        # Only if their settings are set.
+        # Optional parts, which exist only if their settings are set.
         self._admin_port: AdminPort | None = None
         self._registry_port: RegistryPort | None = None
         self._fault_control: FaultControl | None = None
@@ -117,7 +117,9 @@ class Node:
         self._services: Services
 
     async def start(self, before_clients: Callable[[], Awaitable[None]] | None = None) -> None:
-        """`before_clients` runs when the node has joined its cluster, before it accepts connections of clients.
+        """Start the node.
+
+        `before_clients` runs when the node has joined its cluster, before it accepts connections of clients.
 
         Raises DirectoryInUse, WrongDirectory, StorageError, ConfigError or OSError. Their messages say what to do."""
         config = self._dynamic_config.static
@@ -503,7 +505,7 @@ class Node:
 
     @property
     def admin_port(self) -> int:
-        """-1 if it is off."""
+        """The number of the admin port, or -1 if it is off."""
         return -1 if self._admin_port is None else self._admin_port.port
 
     @property

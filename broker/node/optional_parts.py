@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 
 async def check_http_addresses(config: BrokerConfig) -> None:
-    """Raises OSError if a port for HTTP is in use, or its address cannot be used."""
+    """Check the addresses of the HTTP servers.
+
+    Raises OSError if a port for HTTP is in use, or its address cannot be used."""
     asked = [
         ("the admin port", config.admin_host, config.admin_port, "admin.port or admin.host"),
         ("the port for tests", "127.0.0.1", config.test_control_port, "test.control.port"),

@@ -82,7 +82,7 @@ class OwnConnections:
 
 
 class OwnClient(Client):
-    """`address` is that of this node for other brokers."""
+    """A client of the node's own cluster. `address` is that of this node for other brokers."""
 
     def __init__(self, connections: OwnConnections, address: Address, services: Services) -> None:
         super().__init__(Bootstrap([address], TIMEOUT_S, services.security_between_brokers()))

@@ -29,7 +29,9 @@ from millstream.broker.replication import LogChecks, Replication
 
 
 class PartitionServices:
-    """`commit` syncs the journal. `on_failure` is called if it fails, which is final until a restart."""
+    """The partitions of a node and the services around them.
+
+    `commit` syncs the journal. `on_failure` is called if it fails, which is final until a restart."""
 
     def __init__(
         self,

@@ -149,7 +149,9 @@ async def _serve(
 async def _wait_for_others(
     node: Node, on_joined: OnJoined, on_stopping: Callable[[signal.Signals], None], reports: Reports
 ) -> None:
-    """A signal ends the wait. The node then finishes its start, and stops in order."""
+    """Wait until the other processes of the service have joined.
+
+    A signal ends the wait. The node then finishes its start, and stops in order."""
     _stop_on_signals(node, asyncio.get_running_loop(), on_stopping)
     stop_requested = asyncio.ensure_future(node.stop_requested.wait())
     either: set[asyncio.Future[Any]] = {asyncio.wrap_future(on_joined()), stop_requested}

@@ -97,12 +97,14 @@ class NodeSecurity:
         return self._loaded[security.name]
 
     def rules_of(self, security: ListenerSecurity) -> tuple[LoginRules | None, TlsRules | None]:
-        """For new connections. Raises ConfigError if they could not log in, or if a certificate cannot be read."""
+        """The login and TLS rules for new connections.
+
+        Raises ConfigError if they could not log in, or if a certificate cannot be read."""
         check_logins(security)
         return self._login_rules(security), self._tls_rules(security)
 
     def _tls_rules(self, security: ListenerSecurity) -> TlsRules | None:
-        """None if the listener does not encrypt."""
+        """The TLS rules of a listener, or None if it does not encrypt."""
         if not security.uses_tls:
             return None
 
@@ -120,7 +122,7 @@ class NodeSecurity:
         return TlsRules(context, user_of)
 
     def _login_rules(self, security: ListenerSecurity) -> LoginRules | None:
-        """None if the listener has no logins."""
+        """The login rules of a listener, or None if it has no logins."""
         if not security.uses_sasl:
             return None
         settings = security.settings
@@ -187,7 +189,7 @@ class NodeSecurity:
         return set() if security is not None and security.uses_tls else {f"User:{ANONYMOUS}"}
 
     def used_certificates(self) -> list[UsedCertificate]:
-        """Those of all listeners, and those with which this node connects to the controllers."""
+        """The certificates of all listeners, and those with which this node connects to the controllers."""
         return list(dict.fromkeys(chain.from_iterable(self._used_certificates.values())))
 
     def close(self) -> None:
@@ -262,7 +264,7 @@ class NodeSecurity:
 
 
 def _kerberos_exchange(security: ListenerSecurity) -> Callable[[], ServerExchange]:
-    """Raises ConfigError if the keytab cannot be used."""
+    """A factory of Kerberos logins for this listener. Raises ConfigError if the keytab cannot be used."""
     kerberos = load_kerberos()
     keytab = security.login_modules["GSSAPI"].keytab
     assert keytab is not None, "checked with the configuration"
@@ -327,7 +329,9 @@ def _file_states(securities: Sequence[ListenerSecurity]) -> FileStates:
 
 
 def build_authorizer(config: BrokerConfig, publisher: MetadataPublisher, clock: Clock) -> Authorizer | None:
-    """It follows the ACLs in the metadata. None if `authorizer.class.name` is not set: everybody may do everything."""
+    """An authorizer that follows the ACLs in the metadata.
+
+    None if `authorizer.class.name` is not set: everybody may do everything."""
     if not config.authorizer_class_name:
         return None
     authorizer = Authorizer(

@@ -56,7 +56,7 @@ _FAILURES = (ClientError, KafkaError, ProtocolError, SetupError)
 
 
 class NodeSetup:
-    """`former` is the metadata that the data directory had before this start."""
+    """Applies the set-up of a node. `former` is the metadata that the data directory had before this start."""
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class NodeSetup:
         return topic in self._former.topics_by_name and topic in self._services.metadata.image.topics_by_name
 
     def _main_part(self, without_records: Collection[str] = ()) -> Setup:
-        """Unlike the file, create.topics does not change a topic that exists."""
+        """The set-up without users and ACLs. Unlike the file, create.topics does not change a topic that exists."""
         existing = self._services.metadata.image.topics_by_name
         of_file = self._setup.of_file
         topics = {name: topic for name, topic in self._setup.of_variable.topics.items() if name not in existing}
@@ -144,7 +144,9 @@ class NodeSetup:
         return replace(of_file, topics=topics, users={}, acls={})
 
     async def _complete_records(self, names: Collection[str]) -> None:
-        """An earlier start may have ended before it had written all records, or the file may have got some since."""
+        """Write the missing first records of these topics.
+
+        An earlier start may have ended before it had written all records, or the file may have got some since."""
         of_file, existing = self._setup.of_file, self._services.metadata.image.topics_by_name
         topics = {}
         for name in names:
@@ -160,7 +162,9 @@ class NodeSetup:
             _warn_of_records(topics, _reason(error))
 
     async def _repeat(self, part: Callable[[], Setup]) -> None:
-        """There is no limit of attempts: a node that stopped instead would be missing for the others."""
+        """Apply a part of the set-up, and retry after passing errors.
+
+        There is no limit of attempts: a node that stopped instead would be missing for the others."""
         failures = 0
         while True:
             try:
@@ -200,12 +204,14 @@ class NodeSetup:
             logger.info("set-up: %s", note)
 
     def _log(self, change: Change) -> None:
-        """A warning if it may have replaced what an operator has set."""
+        """Log a change. It is a warning if it may have replaced what an operator has set."""
         is_replaced = change.action == "alter" and self._former.cluster_id
         logger.log(logging.WARNING if is_replaced else logging.INFO, "set-up: %s", change)
 
     def _is_password(self, mechanism: str, user: str, password: str) -> bool:
-        """A node has the credentials, so it needs no login to compare a password."""
+        """Whether this is the user's password.
+
+        A node has the credentials, so it needs no login to compare a password."""
         known = self._services.metadata.image.scram_credentials.get((SCRAM_MECHANISMS[mechanism], user))
         if known is None:
             return False
@@ -214,7 +220,9 @@ class NodeSetup:
 
 
 def _has_expected_brokers(config: BrokerConfig, image: MetadataImage) -> bool:
-    """If this node has both roles, the other voters usually have them, too. Otherwise, the number is not known."""
+    """Whether the expected brokers are active.
+
+    If this node has both roles, the other voters usually have them, too. Otherwise, the number is not known."""
     active = {node_id for node_id, broker in image.brokers.items() if broker.is_active}
     if config.is_controller:
         return {voter.node_id for voter in config.controller_quorum_voters} <= active

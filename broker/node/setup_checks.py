@@ -41,7 +41,7 @@ class StartSetup:
 
 
 def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, brokers_max: int | None) -> StartSetup:
-    """Raises SetupError.
+    """Read the set-up of a node, and check it. Raises SetupError.
 
     `metadata` is that of the cluster, or None if only other nodes know it. They may have changed the limits of
     settings. `brokers_max` is None if any number of brokers can join."""
@@ -134,7 +134,7 @@ def _check_replicas(topic: Topic, config: BrokerConfig, brokers_max: int | None)
 
 
 def _checked_subjects(schemas: Mapping[str, Subject]) -> Subjects | None:
-    """None if they refer to subjects that only the registry has."""
+    """Check the schemas of a set-up. None if they refer to subjects that only the registry has."""
     if any(referred not in schemas for each in schemas.values() for referred in each.references.values()):
         return None
     subjects = Subjects(schemas, _EmptyRegistry())

@@ -92,7 +92,9 @@ async def check_start(
     listeners: NodeListeners,
     on_checked: Callable[[], None],
 ) -> DataDirectory:
-    """Changes nothing. The exceptions say what to do. `on_checked` is called when the files allow the start.
+    """Check everything that can prevent the start, and change nothing.
+
+    The exceptions say what to do. `on_checked` is called when the files allow the start.
 
     Raises WrongDirectory, UnknownMetadata, StorageError, ConfigError, and OSError if a port is in use."""
     found = check_data_directory(config, platform.filesystem)
@@ -128,7 +130,9 @@ def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
 
 
 def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDirectory:
-    """Changes nothing. Raises WrongDirectory, UnknownMetadata and StorageError."""
+    """Read and check the data directory, and change nothing.
+
+    Raises WrongDirectory, UnknownMetadata and StorageError."""
     path = config.data_directory
     names = filesystem.list(path) if filesystem.exists(path) else []
     if METADATA not in names and not KAFKAS_NAMES.isdisjoint(names):

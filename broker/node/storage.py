@@ -36,7 +36,9 @@ UNCERTAIN = 10**20 - 1
 
 @dataclass(frozen=True, slots=True)
 class Storage:
-    """`flush` is the effective setting of this run. It may be stricter than the configured one, see `open_storage`."""
+    """The opened logs and journal of a node.
+
+    `flush` is the effective setting of this run. It may be stricter than the configured one, see `open_storage`."""
 
     logs: LogManager
     journal: Journal
@@ -55,7 +57,9 @@ def open_storage(
     boot_id: str,
     reserve: DiskReserve | None = None,
 ) -> Storage:
-    """Raises StorageError if the storage cannot be opened, or not without losing acknowledged records.
+    """Recover the logs, and replay the journal.
+
+    Raises StorageError if the storage cannot be opened, or not without losing acknowledged records.
 
     With `flush=os` the journal is not written. After a run that wrote it, the journal is emptied first. That is
     impossible while offline partitions need it, so this run then acts as with `flush=commit`.
@@ -106,7 +110,7 @@ def open_storage(
 
 
 def may_lack_records(filesystem: Filesystem, data_directory: str, boot_id: str, *, has_crashed: bool) -> bool:
-    """Call it before a missing journal is created. Raises StorageError.
+    """Whether acknowledged records may be missing. Call it before a missing journal is created. Raises StorageError.
 
     `boot_id` is empty on systems that have none. There, a power failure is not recognised.
     `has_crashed`: there are partitions, and their last shutdown was not clean."""
@@ -132,7 +136,9 @@ def _reason(disk: Disk, data_directory: str, boot_id: str) -> str:
 
 
 def store_boot_id(filesystem: Filesystem, data_directory: str, boot_id: str, *, flush: str) -> None:
-    """Call it before the first record is acknowledged. Raises StorageError."""
+    """Write the file `boot-id`, or remove it with `flush=commit`.
+
+    Call it before the first record is acknowledged. Raises StorageError."""
     disk, path = Disk(filesystem, 1), f"{data_directory}/{BOOT_ID}"
     if flush != "commit":
         disk.write_atomically(path, boot_id.encode())
@@ -141,7 +147,9 @@ def store_boot_id(filesystem: Filesystem, data_directory: str, boot_id: str, *, 
 
 
 def forget_missing_records(filesystem: Filesystem, data_directory: str) -> None:
-    """The controller knows that records may be missing. Raises StorageError."""
+    """Remove the file `may-lack-records`, once the controller knows that records may be missing.
+
+    Raises StorageError."""
     disk, path = Disk(filesystem, 1), f"{data_directory}/{MAY_LACK_RECORDS}"
     if disk.exists(path):
         disk.remove(path)
@@ -153,16 +161,16 @@ class MetadataOffsetCheckpoint:
         00000000000000001234        an offset of the metadata log, 20 digits
 
     A node sets partitions aside if the metadata does not assign them to it. That is only right if the metadata is newer
-    than the partitions. It is not if `metadata/` was restored from an old copy, or has lost its end: then it lacks new
-    topics. The offset is written before partitions are created. So if the metadata log ends before it at a start, it is
-    old.
+    than the partitions. It is not if `metadata/` was restored from an old backup, or has lost its end: then it lacks
+    new topics. The offset is written before partitions are created. So if the metadata log ends before it at a start,
+    it is old.
 
     `UNCERTAIN` means that the metadata lacks partitions for such a reason, or that they may belong to another cluster.
     It stays until all partitions in the directory are assigned to this node.
     """
 
     def __init__(self, filesystem: Filesystem, directory: str) -> None:
-        """Raises StorageError."""
+        """Reads the file. Raises StorageError."""
         self._filesystem = filesystem
         self._path = f"{directory}/{METADATA_OFFSET}"
         content = (read_atomic(filesystem, self._path) or b"").strip()
@@ -174,22 +182,26 @@ class MetadataOffsetCheckpoint:
         return image.metadata_offset >= self._offset
 
     def set_uncertain(self) -> None:
-        """Durable on return. Raises StorageError."""
+        """Store `UNCERTAIN`, which is durable on return. Raises StorageError."""
         self._offset = UNCERTAIN
         write_atomically(self._filesystem, self._path, _encode(UNCERTAIN))
 
     def set_certain(self, image: MetadataImage) -> None:
-        """The metadata assigns all partitions in the directory to this node."""
+        """Store the offset of this metadata, which assigns all partitions in the directory to this node."""
         self._offset = image.metadata_offset
         self._write()
 
     def on_metadata_update(self, delta: MetadataDelta, image: MetadataImage) -> None:
-        """Called before the partitions of new topics are created."""
+        """Store the offset of new metadata that changes partitions.
+
+        Called before the partitions of new topics are created."""
         if image.metadata_offset > self._offset and (delta.created_topics or delta.partition_changes):
             self.set_certain(image)
 
     def _write(self) -> None:
-        """Without a sync, because new partitions are not synced before their first record either."""
+        """Write the offset.
+
+        There is no sync, because new partitions are not synced before their first record either."""
         try:
             file = self._filesystem.open(self._path, create=True)
             try:

@@ -74,7 +74,7 @@ class TokenKeySource:
 
 
 def _fetch(url: str) -> bytes:
-    """Raises OSError or ValueError."""
+    """Download the document with the keys. Raises OSError or ValueError."""
     with urllib.request.urlopen(url, timeout=FETCH_TIMEOUT_S) as response:
         document = response.read(DOCUMENT_BYTES_MAX + 1)
     if len(document) > DOCUMENT_BYTES_MAX:
