@@ -38,12 +38,12 @@ class Channel:
         return self._connection.fileno()
 
     def send(self, **message: object) -> None:
-        """Does nothing if the other side has ended."""
+        """Send a message. Does nothing if the other side has ended."""
         with suppress(OSError):
             self._connection.sendall(json.dumps(message).encode() + b"\n")
 
     def receive(self) -> Mapping[str, Any] | None:
-        """None if the other side has ended."""
+        """Wait for the next message. None if the other side has ended."""
         while b"\n" not in self._received:
             if not self._read_more():
                 return None

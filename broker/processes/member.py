@@ -11,7 +11,7 @@ from millstream.broker.processes.plan import ProcessPlan
 
 logger = logging.getLogger(__name__)
 
-# Before a process starts again. After the first failure it does so at once.
+# The pause before a process starts again. After the first failure it does so at once.
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0
 # A process that has served for this long had no lasting problem.
 STABLE_S = 60.0

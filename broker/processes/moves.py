@@ -29,12 +29,14 @@ logger = logging.getLogger(__name__)
 MOVES_PROGRAM = "millstream.broker.cli.process_moves"
 SPREAD_FILE = "spread-over"
 REMOVED_SUFFIX = "-removed"
-# Before the program starts again.
+# The pause before the program starts again.
 PAUSE_S_MIN, PAUSE_S_MAX = 5.0, 300.0
 
 
 class Moves:
-    """`next_s` is the time of the next attempt, or None if it only depends on the processes."""
+    """Runs the steps that move partitions between processes.
+
+    `next_s` is the time of the next attempt, or None if it only depends on the processes."""
 
     def __init__(self, data_directory: str, count: int, *, has_former: bool, log_level: str) -> None:
         self._directory = os.path.join(data_directory, PROCESSES_DIRECTORY)

@@ -50,7 +50,9 @@ _REPLICATION_FACTORS = (
 
 @dataclass(frozen=True, slots=True)
 class ProcessPlan:
-    """`is_leaving`: the process is no longer wanted, and runs until its partitions have moved to the others."""
+    """The settings of one process.
+
+    `is_leaving`: the process is no longer wanted, and runs until its partitions have moved to the others."""
 
     index: int
     node_id: int
@@ -122,7 +124,9 @@ def plan_processes(
 
 
 def without_setup(settings: Mapping[str, str]) -> dict[str, str]:
-    """Only process 0 applies the set-up, and only at the start of the service."""
+    """The settings without those of the set-up.
+
+    Only process 0 applies the set-up, and only at the start of the service."""
     return {key: value for key, value in settings.items() if key not in SETUP_KEYS}
 
 
@@ -216,7 +220,9 @@ class _Addresses:
             yield config.schema_registry_port, f"schema.registry.port={config.schema_registry_port}"
 
     def of_process(self, index: int, *, is_leaving: bool) -> dict[str, str]:
-        """Raises ConfigError if another listener has a port that a process needs. One that leaves can use any port."""
+        """The listener settings of one process.
+
+        Raises ConfigError if another listener has a port that a process needs. One that leaves can use any port."""
         bound, advertised = [], []
         for listener, entries in self._bound.items():
             if 1 < len(entries) <= index and not is_leaving:

@@ -46,7 +46,7 @@ DIAGNOSTICS_S = 2.0
 
 
 class Supervisor:
-    """`on_ready` is called once, when all processes serve clients."""
+    """Starts, watches and stops the processes. `on_ready` is called once, when all processes serve clients."""
 
     def __init__(
         self,
@@ -203,8 +203,10 @@ class Supervisor:
                 self._service_manager.notify(status=f"{member}: {message['status']}")
 
     def _joined(self, member: Member) -> None:
-        """At the start of the service, no process serves clients before all have joined. Otherwise the first one would
-        get all partitions of the topics that clients create meanwhile."""
+        """Note that a process has joined the cluster.
+
+        At the start of the service, no process serves clients before all have joined. Otherwise the first one would get
+        all partitions of the topics that clients create meanwhile."""
         member.has_joined = member.waits_for_others = True
         if self._was_ready or all(each.has_joined for each in self._members if not each.plan.is_leaving):
             for each in self._members:
