@@ -25,7 +25,9 @@ _Path = tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class AvroProblem:
-    """`kind` is Avro's name, such as MISSING_UNION_BRANCH, or AMBIGUOUS_FIELD where Avro throws an exception."""
+    """One incompatibility of two Avro schemas.
+
+    `kind` is Avro's name, such as MISSING_UNION_BRANCH, or AMBIGUOUS_FIELD where Avro throws an exception."""
 
     kind: str
     path: _Path
@@ -37,7 +39,9 @@ class AvroProblem:
 
 
 def avro_problems(reader: AvroType, writer: AvroType) -> list[AvroProblem]:
-    """Empty if the reader can read all data of the writer. Raises ValueError for more than `PROBLEMS_MAX` problems."""
+    """The incompatibilities of two Avro schemas.
+
+    Empty if the reader can read all data of the writer. Raises ValueError for more than `PROBLEMS_MAX` problems."""
     return _Comparison().compare(reader, writer, ())
 
 
@@ -107,7 +111,7 @@ class _Comparison:
     def _compare_field(
         self, field: AvroField, writer: AvroType, by_name: Mapping[str, AvroField], path: _Path
     ) -> list[AvroProblem]:
-        """`by_name`: the fields of the writer."""
+        """Compare one field of the reader with the writer. `by_name` has the fields of the writer."""
         written = [by_name[name] for name in dict.fromkeys((field.name, *field.aliases)) if name in by_name]
         if len(written) > 1:
             return [AvroProblem("AMBIGUOUS_FIELD", path, f"{field.name} and its aliases match several fields")]

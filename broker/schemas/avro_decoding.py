@@ -104,7 +104,9 @@ def _shown(schema: AvroType, stored: Any, named: list[AvroType] | None) -> Any:
 
 
 def _time(schema: AvroType, number: int) -> int | str:
-    """A time outside the years 1 to 9999, or outside the day, stays a number."""
+    """A stored date or time as ISO 8601 text.
+
+    A time outside the years 1 to 9999, or outside the day, stays a number."""
     logical = str(schema.properties.get("logicalType"))
     read = LOGICAL_READERS.get(f"{schema.kind}-{logical}")
     is_before_midnight = number < 0 and logical.startswith("time-")

@@ -63,7 +63,7 @@ _TIME_FORMS = {
 
 
 def encode_avro(schema: AvroType, value: Any) -> bytes:
-    """Raises ValueError, which names the field and says what to type."""
+    """Encode a JSON value as Avro. Raises ValueError, which names the field and says what to type."""
     out = bytearray()
     _write(out, schema, value, "")
     return bytes(out)
@@ -201,7 +201,9 @@ def _branch_named(schema: AvroType, name: Any) -> int | None:
 
 
 def _branches_to_try(schema: AvroType, value: Any) -> list[int]:
-    """In the order of the schema, except that those which would change a number come last."""
+    """The indexes of a union's branches.
+
+    They are in the schema's order, but those that would change a number come last."""
     branches = schema.branches
     indexes = [index for index, each in enumerate(branches) if each.kind != "null" or value is None]
     if len(indexes) > 1 and _is_number(value):
@@ -273,7 +275,9 @@ def _stored_number(schema: AvroType, value: Any) -> Any:
 
 
 def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
-    """As in Avro's own JSON, each character of a text is a byte. None if that is impossible."""
+    """The bytes that Avro stores for a value.
+
+    As in Avro's own JSON, each character of a text is a byte. None if that is impossible."""
     logical = schema.properties.get("logicalType")
     if logical == "decimal":
         with suppress(InvalidOperation):
@@ -299,7 +303,7 @@ def is_duration(schema: AvroType) -> bool:
 
 
 def _decimal_bytes(schema: AvroType, number: Decimal) -> bytes | None:
-    """None if it has more digits than the type."""
+    """A decimal number as Avro stores it. None if it has more digits than the type."""
     scaled = number.scaleb(_scale(schema), _EXACT)
     if not scaled.is_finite() or scaled != scaled.to_integral_value(context=_EXACT):
         return None

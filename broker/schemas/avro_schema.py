@@ -62,7 +62,7 @@ class AvroType:
 
 @dataclass(frozen=True, slots=True)
 class AvroSchema:
-    """`text` names the types of referenced schemas, and `resolved_text` contains them."""
+    """A parsed Avro schema. `text` names the types of referenced schemas, and `resolved_text` contains them."""
 
     root: AvroType
     text: str
@@ -76,7 +76,9 @@ class AvroSchema:
 
 
 def parse_avro(text: str, references: Iterable[str], *, is_new: bool, normalize: bool) -> AvroSchema:
-    """`references` are the texts of the referenced schemas, each one after those that it needs itself.
+    """Parse and check an Avro schema.
+
+    `references` are the texts of the referenced schemas, each one after those that it needs itself.
 
     Only new schemas must have valid default values. Raises ValueError with the reason, or RecursionError."""
     names: dict[str, AvroType] = {}
@@ -250,7 +252,9 @@ def _full_name(name: str, namespace: str) -> str:
 
 
 def _write(node: AvroType, namespace: str, written: set[str], normalize: bool) -> str:
-    """`written` has the names of types that are not repeated. This function adds to it."""
+    """The canonical text of a type.
+
+    `written` has the names of types that are not repeated. This function adds to it."""
     if node.kind == "union":
         return "[" + ",".join([_write(each, namespace, written, normalize) for each in node.branches]) + "]"
     if node.name in written:

@@ -105,7 +105,7 @@ def _check(parts: Mapping[str, Iterable[Mapping[str, Any]]]) -> None:
 
 
 def merge_metadata(*parts: Metadata | None) -> Metadata | None:
-    """Later parts replace equal names in earlier ones."""
+    """Merge the metadata of schemas. Later parts replace equal names in earlier ones."""
     present = [part for part in parts if part is not None]
     if not present:
         return None

@@ -34,7 +34,7 @@ def check_writable(state: RegistryState, subject: str) -> None:
 
 
 def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Outcome:
-    """The response has the versions that were deleted."""
+    """Delete all versions of a subject. The response has the versions that were deleted."""
     every = state.versions(subject, deleted=True)
     versions = every if permanent else state.versions(subject)
     if not every:
@@ -55,7 +55,7 @@ def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Ou
 
 
 def delete_version(state: RegistryState, subject: str, version: int, *, permanent: bool) -> Outcome:
-    """The response is the number of the version."""
+    """Delete one version of a subject. The response is the number of the version."""
     if version == LATEST:
         schema = state.latest(subject)
     else:
@@ -83,7 +83,9 @@ def delete_context(state: RegistryState, context: str) -> Outcome:
 
 
 def _removals(state: RegistryState, schemas: Sequence[StoredSchema]) -> list[RegistryRecord]:
-    """Records that remove schemas. If compaction removed all traces of an id, a new schema could get it."""
+    """Records that remove schemas, but keep the highest id.
+
+    If compaction removed all traces of an id, a new schema could get it."""
     context = context_of(schemas[0].subject)
     highest = state.highest_ids[context]
     written = [records.removal_record(each) for each in schemas]

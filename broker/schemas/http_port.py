@@ -64,7 +64,7 @@ class RegistryPort:
         self.url = ""
 
     async def start(self, host: str, port: int, tls: ssl.SSLContext | None) -> None:
-        """Raises OSError with an explanation for the user."""
+        """Begin to listen. Raises OSError with an explanation for the user."""
         try:
             bound = await self._server.start(host, port, tls)
         except OSError as error:

@@ -29,7 +29,7 @@ _Identity = tuple[int, str, str, str, int]
 
 
 def json_problems(reader: JsonSchema, writer: JsonSchema) -> list[JsonProblem]:
-    """Empty if all data that is valid for `writer` is valid for `reader`.
+    """The incompatibilities of two JSON schemas. Empty if all data that is valid for `writer` is valid for `reader`.
 
     Raises ValueError if the schemas are too complex to compare."""
     comparison = _Comparison()
@@ -37,7 +37,9 @@ def json_problems(reader: JsonSchema, writer: JsonSchema) -> list[JsonProblem]:
 
 
 class _Comparison:
-    """`old` is the schema of the writer, and `new` that of the reader. None stands for a missing schema."""
+    """Compares two JSON schemas.
+
+    `old` is the schema of the writer, and `new` that of the reader. None stands for a missing schema."""
 
     def __init__(self) -> None:
         # By the identities of both. None while they are being compared: recursion is compatible.
@@ -85,7 +87,7 @@ class _Comparison:
 
 
 def _identity(each: JsonType) -> _Identity:
-    """Equal for models of the same part of a schema, which are created again for each comparison."""
+    """A cache key. It is equal for models of the same part of a schema, which are created again for each comparison."""
     return id(each.node), each.kind, each.type, each.criterion, len(each.parts)
 
 

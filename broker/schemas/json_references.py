@@ -121,7 +121,7 @@ def _parts(content: Mapping[str, Any]) -> Iterator[Any]:
 
 
 def _own_id(content: Any) -> str:
-    """Empty if there is none, or if it only names a place in the document."""
+    """The `$id` of a schema. Empty if there is none, or if it only names a place in the document."""
     if not isinstance(content, dict):
         return ""
     own_id = content.get("id" if "draft-04" in str(content.get("$schema")) else "$id")

@@ -37,7 +37,9 @@ _CRITERIA = ("allOf", "anyOf", "oneOf")
 
 @dataclass(slots=True, eq=False)
 class JsonType:
-    """`kind` is any, never, enum, const, not, combined, or a type of JSON. `node` has the keywords.
+    """The model of a JSON schema, or of a part of one.
+
+    `kind` is any, never, enum, const, not, combined, or a type of JSON. `node` has the keywords.
 
     `type` is the value of `type`, which is `integer` for some numbers.
 
@@ -54,7 +56,7 @@ class JsonType:
 
 @dataclass(frozen=True, slots=True)
 class JsonSchema:
-    """`scope` resolves the references in `content`."""
+    """A parsed JSON schema. `scope` resolves the references in `content`."""
 
     content: Any
     text: str
@@ -68,7 +70,7 @@ class JsonSchema:
 
 
 def parse_json_schema(text: str, references: Mapping[str, str], *, is_new: bool, normalize: bool) -> JsonSchema:
-    """`references` are the texts of the referenced schemas by name.
+    """Parse a JSON schema. `references` are the texts of the referenced schemas by name.
 
     Only new schemas are checked. Raises ValueError with the reason, or RecursionError."""
     content = read_json(text)

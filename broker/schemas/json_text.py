@@ -21,12 +21,14 @@ _STRING_OR_COMMENT = re.compile(r"""(?P<string>"(?:[^"\\]+|\\.)*"?)|//[^\r\n]*|/
 
 
 def read_json(text: str) -> Any:
-    """Raises ValueError, or RecursionError if the text is nested too deeply."""
+    """Parse JSON, with `Decimal` in place of floats.
+
+    Raises ValueError, or RecursionError if the text is nested too deeply."""
     return json.loads(text, parse_float=Decimal)
 
 
 def read_json_with_comments(text: str) -> Any:
-    """As Java's Avro parser reads it: with comments as in Java. Raises ValueError and RecursionError."""
+    """Parse JSON that may have Java's comments, as Java's Avro parser does. Raises ValueError and RecursionError."""
     try:
         return read_json(text)
     except ValueError:
@@ -36,7 +38,7 @@ def read_json_with_comments(text: str) -> Any:
 
 
 def write_json(value: Any, number: Callable[[Decimal], str] = str) -> str:
-    """`number` formats numbers with a decimal point."""
+    """A value as compact JSON. `number` formats numbers with a decimal point."""
     if isinstance(value, str):
         return encode_basestring(value) if value.isprintable() else _escaped(value)
     if isinstance(value, dict):

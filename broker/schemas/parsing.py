@@ -50,7 +50,7 @@ class SchemaModel(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ParsedSchema:
-    """`text` is the canonical text."""
+    """A parsed schema of any type. `text` is the canonical text."""
 
     type: str
     text: str
@@ -70,7 +70,9 @@ def _is_installed(module: str) -> bool:
 
 
 def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, normalize: bool = False) -> ParsedSchema:
-    """Raises RegistryError 42201. `is_new` adds checks that old schemas may not pass."""
+    """Parse a schema with its references.
+
+    Raises RegistryError 42201. `is_new` adds checks that old schemas may not pass."""
     references: dict[str, str] = {}
     _collect(state, schema, references, may_be_deleted=not is_new)
     if schema.type == PROTOBUF:

@@ -35,7 +35,7 @@ _SCALARS = {
 
 
 def protobuf_problems(reader: ProtobufSchema, writer: ProtobufSchema) -> list[ProtobufProblem]:
-    """Empty if the reader can read all data of the writer.
+    """The incompatibilities of two Protobuf schemas. Empty if the reader can read all data of the writer.
 
     Raises ValueError if the schemas are too complex to compare."""
     old, new = _Types(writer), _Types(reader)

@@ -50,7 +50,7 @@ _DEFINITIONS, _FIELDS = 3, 2
 
 @dataclass(frozen=True, slots=True)
 class ProtobufSchema:
-    """`files` has the descriptors of all files by name: `file`, and what it imports."""
+    """A compiled Protobuf schema. `files` has the descriptors of all files by name: `file`, and what it imports."""
 
     text: str
     file: Any
@@ -68,7 +68,9 @@ class ProtobufSchema:
 
 
 def parse_protobuf(text: str, references: Mapping[str, str]) -> ProtobufSchema:
-    """`references` are the texts of imported schemas by the name of the import. Raises ValueError with the reason."""
+    """Compile a Protobuf schema.
+
+    `references` are the texts of imported schemas by the name of the import. Raises ValueError with the reason."""
     descriptor = decode_descriptor(text)
     canonical = format_proto(text if descriptor is None else text_of_descriptor(descriptor))
     try:
@@ -82,7 +84,9 @@ def parse_protobuf(text: str, references: Mapping[str, str]) -> ProtobufSchema:
 
 
 def _with_meta(text: str) -> str:
-    """The import comes last, so that errors keep their line numbers."""
+    """The text with an import of Confluent's options, if it lacks one.
+
+    It comes last, so that errors keep their line numbers."""
     is_needed = _META_OPTION.search(text) and not _META_IMPORT.search(text)
     return f'{text}\nimport "confluent/meta.proto";\n' if is_needed else text
 
@@ -235,7 +239,9 @@ def known_files(texts: Collection[str]) -> dict[str, str]:
 
 @cache
 def _google_types() -> dict[str, str]:
-    """Empty if the package `googleapis-common-protos` is not installed."""
+    """The texts of the `google/type` files, by name.
+
+    Empty if the package `googleapis-common-protos` is not installed."""
     package = find_spec("google.type")
     folders = [] if package is None else [Path(each) for each in package.submodule_search_locations or ()]
     return {

@@ -30,7 +30,9 @@ _MESSAGE_MAX, _ENUM_MAX = 536_870_911, 2_147_483_647
 
 
 def text_of_descriptor(file: Any) -> str:
-    """The white space is not canonical. Raises ValueError for what this function cannot write."""
+    """A descriptor as the text of a .proto file.
+
+    The white space is not canonical. Raises ValueError for what this function cannot write."""
     if file.syntax not in ("", "proto2", "proto3", "editions"):
         raise ValueError(f"descriptors with {file.syntax} are not supported: send the text of the schema")
     if file.syntax == "editions":
@@ -59,7 +61,7 @@ def text_of_descriptor(file: Any) -> str:
 
 
 def _message(message: Any, syntax: str, *, name: str = "") -> Iterator[str]:
-    """`name` replaces the first line, for a group."""
+    """The lines of a message definition. `name` replaces the first line, for a group."""
     entries = {each.name: each for each in message.nested_type if each.options.map_entry}
     groups = {each.type_name.rpartition(".")[2] for each in message.field if each.type == _GROUP}
     yield name or f"message {message.name} {{"
@@ -151,7 +153,9 @@ def _extensions(fields: Iterable[Any], syntax: str) -> Iterator[str]:
 
 
 def _reserved(ranges: Iterable[Any], names: Iterable[str], highest: int, *, last: int) -> Iterator[str]:
-    """`last` is the distance from the end of a range to its last number, which differs for messages and enums."""
+    """The `reserved` statements of a message or enum.
+
+    `last` is the distance from the end of a range to its last number, which differs for messages and enums."""
     for each in ranges:
         yield f"reserved {_range(each.start, each.end + last, highest)};"
     for name in names:

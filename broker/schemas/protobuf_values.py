@@ -46,7 +46,9 @@ Place = tuple[int, ...]
 
 
 class _Message(NamedTuple):
-    """`names` are all that JSON can use for its fields. `printed` are the fields that its JSON always has.
+    """One message type of a schema.
+
+    `names` are all that JSON can use for its fields. `printed` are the fields that its JSON always has.
 
     The entry of a map counts for `place`, as in a descriptor. It does not for `place_in_text`, as in a .proto file."""
 
@@ -58,7 +60,9 @@ class _Message(NamedTuple):
 
 
 class ProtobufValues:
-    """`text` and `references` are all descriptors in Base64, or all .proto files. Raises ValueError."""
+    """Reads and writes the values of one Protobuf schema.
+
+    `text` and `references` are all descriptors in Base64, or all .proto files. Raises ValueError."""
 
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
         self._files, main = _files_of(text, references)
@@ -133,7 +137,9 @@ class ProtobufValues:
         return self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
 
     def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
-        """Also returns its bytes. Serializers count nested messages in two ways, so the data decides between them."""
+        """The message type that a payload names, and the bytes of the message.
+
+        Serializers count nested messages in two ways, so the data decides between them."""
         place = []
         try:
             count, position = read_varint(payload, 0)
@@ -165,7 +171,7 @@ class ProtobufValues:
         return fitting[0] if len(fitting) == 1 else None
 
     def _named(self, name: Any) -> _Message:
-        """Also accepts the address that an Any has."""
+        """The message type with this name. Also accepts the address that an Any has."""
         wanted = str(name).rpartition("/")[2]
         for each in self._messages:
             if each.name == wanted:

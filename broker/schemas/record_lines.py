@@ -34,7 +34,7 @@ class InputFormat(StrEnum):
 
 
 class InputRecord(NamedTuple):
-    """`partition` and `timestamp` are None if the producer chooses them."""
+    """The record that one line describes. `partition` and `timestamp` are None if the producer chooses them."""
 
     key: bytes | None
     value: bytes | None
@@ -44,7 +44,7 @@ class InputRecord(NamedTuple):
 
 
 class Encoders(NamedTuple):
-    """They write keys and values with a schema. None leaves the text as it is."""
+    """The encoders that write keys and values with a schema. None leaves the text as it is."""
 
     key: Encoder | None = None
     value: Encoder | None = None
@@ -97,7 +97,7 @@ def _split(line: bytes, separator: bytes | None) -> tuple[bytes | None, bytes]:
 
 
 def _encoded(encoder: Encoder | None, data: bytes | None) -> bytes | None:
-    """`data` is JSON, or a text without quotation marks."""
+    """Encode a key or value with its schema, if it has one. `data` is JSON, or a text without quotation marks."""
     if encoder is None or data is None:
         return data
     try:
@@ -148,7 +148,9 @@ def _headers(headers: Any) -> list[Header]:
 
 
 def _check_names(fields: dict[str, Any]) -> None:
-    """Other fields are ignored, but "Key" would silently write a record without a key."""
+    """Raises ValueError for a known field with capitals.
+
+    Other fields are ignored, but "Key" would silently write a record without a key."""
     for name in fields:
         if name not in FIELDS and name.lower() in FIELDS:
             raise ValueError(f'"{name}" must be written "{name.lower()}"')

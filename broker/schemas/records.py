@@ -39,7 +39,9 @@ class RegistryRecord:
 
 
 class Reference(NamedTuple):
-    """`name` is what the schema calls the other one: a type, a URL or a file."""
+    """A reference from one schema to another.
+
+    `name` is what the schema calls the other one: a type, a URL or a file."""
 
     name: str
     subject: str
@@ -82,7 +84,7 @@ def encode(record: RegistryRecord) -> tuple[bytes, bytes | None]:
 
 
 def decode(key: bytes, value: bytes | None) -> RegistryRecord | None:
-    """None for what is not a record of a registry."""
+    """Decode a record of `_schemas`. None if it is not a record of a registry."""
     try:
         keys, values = json.loads(key), None if value is None else json.loads(value)
     except ValueError:
@@ -112,7 +114,9 @@ def _schema_key(schema: StoredSchema) -> dict[str, Any]:
 
 
 def settings_record(kind: str, subject: str, value: Mapping[str, Any] | None) -> RegistryRecord:
-    """`kind` is CONFIG, MODE, DELETE_SUBJECT or CLEAR_SUBJECT."""
+    """A record about a subject, or about the default settings.
+
+    `kind` is CONFIG, MODE, DELETE_SUBJECT or CLEAR_SUBJECT."""
     named = {"subject": subject} if subject else {}
     return RegistryRecord({"keytype": kind, **named, "magic": 0}, None if value is None else {**named, **value})
 
@@ -127,7 +131,7 @@ def highest_ids_record(ids: Mapping[str, int]) -> RegistryRecord:
 
 
 def read_schema(value: Mapping[str, Any]) -> StoredSchema:
-    """Raises KeyError, TypeError or ValueError for a damaged record."""
+    """The schema in the value of a SCHEMA record. Raises KeyError, TypeError or ValueError for a damaged record."""
     schema = StoredSchema(
         subject=value["subject"],
         version=int(value["version"]),

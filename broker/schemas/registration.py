@@ -44,7 +44,7 @@ INT_MAX = 2**31 - 1
 
 @dataclass(slots=True)
 class Outcome:
-    """`records` are to be appended before the client gets the `response`."""
+    """The result of a request. `records` are to be appended before the client gets the `response`."""
 
     response: Any
     records: list[RegistryRecord] = field(default_factory=list)
@@ -53,7 +53,9 @@ class Outcome:
 def register(
     state: RegistryState, subject: str, requested: StoredSchema, *, normalize: bool, force: bool = False
 ) -> Outcome:
-    """The response is the schema with its id and version. `force`: it need not be compatible with earlier ones."""
+    """Register a schema.
+
+    The response is the schema with its id and version. `force`: it need not be compatible with earlier ones."""
     if not is_valid(subject):
         raise invalid_subject(subject)
     normalize = normalize or bool(state.config_for(subject).get("normalize"))
@@ -168,7 +170,9 @@ def _check_mode(subject: str, requested: StoredSchema, mode: str) -> None:
 def _with_inherited(
     state: RegistryState, requested: StoredSchema, previous: Sequence[StoredSchema], version: int | None = None
 ) -> StoredSchema:
-    """A new version keeps what the request lacks. The config of the subject adds metadata and rules.
+    """The requested schema, completed from the last version of its subject.
+
+    The config of the subject adds metadata and rules.
 
     `version` is the number that the new version gets."""
     former = previous[-1] if previous else None

@@ -206,7 +206,9 @@ class SchemaRegistry:
         return SchemaRegistryResponse(status=response.status, content=response.content)
 
     async def answer_as_leader(self, request: RegistryRequest) -> RegistryResponse:
-        """Raises _Unanswered if this node does not lead, or could not commit the records."""
+        """Answer a request as the leader of `_schemas`.
+
+        Raises _Unanswered if this node does not lead, or could not commit the records."""
         if request.is_fast:
             return await self._ask(lambda state: _respond(state, request)[0])
         if len(request.body) > LARGE_BODY_BYTES:
@@ -241,7 +243,9 @@ class SchemaRegistry:
             return await self._compute(request)
 
     async def _compute(self, request: RegistryRequest) -> RegistryResponse:
-        """The caller holds `_writing`, so that the state does not change meanwhile."""
+        """Compute a change, and write its records.
+
+        The caller holds `_writing`, so that the state does not change meanwhile."""
         state = await self._ask(lambda state: state)
         response, records = await self._work(state, request)
         return await self._write(state, response, records)
@@ -256,7 +260,9 @@ class SchemaRegistry:
     async def _write(
         self, former: RegistryState, response: RegistryResponse, records: list[RegistryRecord]
     ) -> RegistryResponse:
-        """The caller holds `_writing`. `records` were computed from `former`."""
+        """Append the records, and return the response when they are committed.
+
+        The caller holds `_writing`. `records` were computed from `former`."""
         is_written = False
 
         def write(state: RegistryState, decision: Decision[RegistryRecord], reply: Reply) -> None:

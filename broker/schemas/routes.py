@@ -57,7 +57,7 @@ class PlainText(str):
 
 @dataclass(frozen=True, slots=True)
 class RegistryRequest:
-    """`query` is the part behind the question mark."""
+    """An HTTP request to the registry. `query` is the part behind the question mark."""
 
     method: str
     path: str
@@ -83,7 +83,7 @@ class RegistryRequest:
 
 
 def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
-    """Raises RegistryError."""
+    """Route a request, and return its response and records. Raises RegistryError."""
     path = [unquote(each) for each in request.path.split("/") if each]
     parameters = parse_qs(request.query, keep_blank_values=True, errors="replace")
     context = context_in_path(path[1]) if _has_context(path) else DEFAULT_CONTEXT
@@ -298,7 +298,7 @@ def _delete(call: _Call, segments: list[str]) -> Outcome:
 
 
 def described(schema: StoredSchema) -> dict[str, Any]:
-    """Empty fields are left out."""
+    """A schema as the JSON of a response. Empty fields are left out."""
     fields = {
         "subject": schema.subject,
         "version": schema.version,
@@ -324,7 +324,7 @@ def _with_format(call: _Call, schema: StoredSchema) -> StoredSchema:
 
 
 def _with_references(call: _Call, schema: StoredSchema) -> StoredSchema:
-    """With the contexts of the referenced subjects, if the client asks for them."""
+    """The schema with the contexts of the referenced subjects, if the client asks for them."""
     if call.parameter("referenceFormat") != "qualified":
         return schema
     references = [each._replace(subject=qualified(each.subject, schema.subject)) for each in schema.references]
@@ -348,13 +348,13 @@ def _version_number(text: str) -> int:
 
 
 def _positive(text: str) -> int | None:
-    """None if the text is not a possible id or version."""
+    """Parse an id or a version. None if the text cannot be one."""
     is_short = len(text) <= len(str(INT_MAX))
     return int(text) if is_short and text.isascii() and text.isdecimal() and 0 < int(text) <= INT_MAX else None
 
 
 def _version(call: _Call, name: str, version: str, *, deleted: bool = False) -> StoredSchema:
-    """A subject without a context is also found in other contexts."""
+    """Find one version of a subject. A subject without a context is also found in other contexts."""
     subject, number = call.subject(name), _version_number(version)
     deleted = deleted or call.flag("deleted")
     contexts = ["", *map(prefix_of, sorted(call.state.contexts))] if context_of(subject) == DEFAULT_CONTEXT else [""]
@@ -372,7 +372,7 @@ def _subject_names(call: _Call) -> list[str]:
 
 
 def _schemas(call: _Call, prefix: str) -> list[StoredSchema]:
-    """Those whose subject begins with the prefix. `EVERY_CONTEXT` can stand in front of it."""
+    """The schemas whose subject begins with the prefix. `EVERY_CONTEXT` can stand in front of it."""
     in_every_context = prefix.startswith(EVERY_CONTEXT)
     prefix = prefix.removeprefix(EVERY_CONTEXT) if in_every_context else call.scope([prefix])
     only_deleted, only_latest = call.flag("deletedOnly"), call.flag("latestOnly")

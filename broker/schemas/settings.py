@@ -58,7 +58,7 @@ def get_config(state: RegistryState, subject: str, *, default_to_global: bool) -
 
 
 def set_config(state: RegistryState, subject: str, request: Mapping[str, Any]) -> Outcome:
-    """A null removes a setting."""
+    """Change the config of a subject or context. A null removes a setting."""
     changes = {}
     for name, value in request.items():
         if name == "compatibility":
@@ -98,7 +98,9 @@ def get_mode(state: RegistryState, subject: str, *, default_to_global: bool) -> 
 
 
 def set_mode(state: RegistryState, subject: str, request: Mapping[str, Any], *, force: bool) -> Outcome:
-    """IMPORT lets clients choose ids. Without `force`, it needs an empty subject or context."""
+    """Set the mode of a subject or context.
+
+    IMPORT lets clients choose ids. Without `force`, it needs an empty subject or context."""
     if not is_valid(subject, for_settings=True):
         raise invalid_subject(subject)
     requested = request.get("mode")
@@ -119,7 +121,7 @@ def set_mode(state: RegistryState, subject: str, request: Mapping[str, Any], *, 
 
 
 def delete_mode(state: RegistryState, subject: str, *, recursive: bool = False) -> Outcome:
-    """`recursive`: also the modes of all subjects in a context."""
+    """Delete the mode of a subject or context. With `recursive`, also the modes of all subjects in a context."""
     if subject not in state.modes and not _has_defaults(subject) and not recursive:
         raise subject_not_found(subject)
     is_known = subject in state.modes or _has_defaults(subject)
@@ -129,7 +131,7 @@ def delete_mode(state: RegistryState, subject: str, *, recursive: bool = False) 
 
 
 def _is_within(subject: str, scope: str) -> bool:
-    """`scope` is a subject, or a context without a subject."""
+    """Whether the subject belongs to `scope`, which is a subject, or a context without a subject."""
     if subject == scope or scope == prefix_of(GLOBAL_CONTEXT):
         return True
     return not split(scope)[1] and context_of(subject) == context_of(scope)

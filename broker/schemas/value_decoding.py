@@ -22,7 +22,7 @@ from millstream.broker.schemas.value_schemas import AskRegistry, ValueSchema, fi
 SCHEMAS_MAX = 500
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
-# For the same cause, a reason is only given for so many schemas.
+# One reason is only reported for so many schemas, because data without schemas can seem to name thousands.
 SCHEMAS_PER_REASON_MAX = 3
 REASONS_MAX = 100
 # The modules with which values of a type are decoded.
@@ -31,7 +31,7 @@ _SCHEMA_NAME = re.compile(r"schema \d+|schema [0-9a-f-]{36}")
 
 
 class Reading(NamedTuple):
-    """`text` is the value as JSON. `loss` says what it lacks, if anything.
+    """A decoded value. `text` is the value as JSON. `loss` says what it lacks, if anything.
 
     `unnamed` is the same without the names of the branches of unions. None if `text` has no such names."""
 
@@ -53,7 +53,7 @@ class Decoder:
         self._decode: Decode | None = None
 
     def read(self, payload: bytes) -> Reading:
-        """Raises ValueError, whose text continues "Values are not decoded: "."""
+        """Decode one value. Raises ValueError, whose text continues "Values are not decoded: "."""
         if self._decode is None and self.problem is None:
             try:
                 self._decode = _decoder_of(self.schema)
@@ -74,7 +74,9 @@ Schemas = Mapping[SchemaName, Decoder | None]
 
 
 class SchemaCache:
-    """`ask` is None if this cluster has no registry. After `timeout_s`, schemas that are still missing are unknown."""
+    """Loads and keeps the decoders of schemas.
+
+    `ask` is None if this cluster has no registry. After `timeout_s`, schemas that are still missing are unknown."""
 
     def __init__(self, ask: AskRegistry | None, timeout_s: float | None = None) -> None:
         self._ask = ask
@@ -116,8 +118,10 @@ class SchemaCache:
 
 
 class Outcome(NamedTuple):
-    """`schema` and `reading` are None if the data is not decoded. `note` is a sentence that says why, or what the
-    reading lacks."""
+    """The result of decoding a key or value.
+
+    `schema` and `reading` are None if the data is not decoded. `note` is a sentence that says why, or what the reading
+    lacks."""
 
     schema: ValueSchema | None = None
     reading: Reading | None = None

@@ -24,7 +24,7 @@ _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools
 
 
 class Encoded(NamedTuple):
-    """`place` is that of a Protobuf message in its schema, and empty for the other types."""
+    """An encoded value. `place` is that of a Protobuf message in its schema, and empty for the other types."""
 
     schema: ValueSchema
     place: bytes
@@ -34,12 +34,14 @@ class Encoded(NamedTuple):
         return name_bytes(self.schema.id) + self.place + self.data
 
     def header(self) -> bytes:
-        """For a record that has `data` without a prefix."""
+        """The value of the header that names the schema, for a record that has `data` without a prefix."""
         return name_bytes(self.schema.guid or self.schema.id) + self.place
 
 
 class _Format(NamedTuple):
-    """`write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone.
+    """How the values of one schema are written.
+
+    `write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone.
 
     `keeps_type` gets the `parsed` of another schema, and a value that fits both. It tells if the type is the same."""
 
@@ -67,7 +69,9 @@ class Encoder:
         self._versions: dict[int, Encoder | None] = {schema.id: None}
 
     def encode(self, value: Any, read_with: int | None = None) -> Encoded:
-        """`read_with` is the id of the schema that the value had. If it may, the value keeps that schema where this one
+        """Encode one value.
+
+        `read_with` is the id of the schema that the value had. If it may, the value keeps that schema where this one
         refuses it or would change its type.
 
         Raises ValueError, which says what does not match."""
@@ -83,7 +87,9 @@ class Encoder:
             raise ValueError(f"it does not match the schema {self._schema.id}: {error}") from None
 
     def encode_text(self, text: str) -> Encoded:
-        """`text` is JSON, or a text without quotation marks. Raises ValueError."""
+        """Encode a value that is given as text.
+
+        `text` is JSON, or a text without quotation marks. Raises ValueError."""
         try:
             value = parse_json(text, read_number)
         except ValueError as error:
@@ -98,7 +104,7 @@ class Encoder:
             return self.encode(text)  # such as the key 7 of the type string
 
     def _keeps_type(self, version: Encoder, value: Any) -> bool:
-        """The value must fit `version`."""
+        """Whether the value has the same type in this schema as in `version`, which it must fit."""
         try:
             self._format.write(value)
             return self._schema.type == version._schema.type and self._format.keeps_type(version._format.parsed, value)
@@ -114,7 +120,7 @@ class Encoder:
 
 
 def json_problem(error: ValueError) -> str:
-    """Without the line number if there is only one line."""
+    """A message about invalid JSON. It has no line number if there is only one line."""
     reason = str(error)
     if isinstance(error, json.JSONDecodeError):
         line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""

@@ -29,7 +29,7 @@ _ID_END, _GUID_END = 5, 17
 
 
 class Framed(NamedTuple):
-    """`payload` is all that follows the name of the schema."""
+    """A key or value that names its schema. `payload` is all that follows the name of the schema."""
 
     schema: SchemaName
     payload: bytes
@@ -41,7 +41,9 @@ def data_of(record: Record, side: Side) -> bytes | None:
 
 
 def framed(data: bytes | None, headers: Sequence[Header], side: Side) -> Framed | None:
-    """None if the data names no schema. Other data can also begin with an id, so decoding may fail."""
+    """Split data into the name of its schema and its payload.
+
+    None if the data names no schema. Other data can also begin with an id, so decoding may fail."""
     if data is None:
         return None
     header = schema_header(headers, side)
@@ -54,7 +56,7 @@ def framed(data: bytes | None, headers: Sequence[Header], side: Side) -> Framed 
 
 
 def schema_header(headers: Sequence[Header], side: Side) -> bytes | None:
-    """The last one counts, as in Java."""
+    """The header that names the schema of the key or value. The last one counts, as in Java."""
     for name, value in reversed(headers):
         if name == HEADERS[side]:
             return value
@@ -62,7 +64,7 @@ def schema_header(headers: Sequence[Header], side: Side) -> bytes | None:
 
 
 def _id(data: bytes) -> int:
-    """0 if there is none. No schema has this id."""
+    """The schema id with which the data begins, or 0 if there is none. No schema has the id 0."""
     return int.from_bytes(data[1:_ID_END], "big") if data.startswith(_ID) and len(data) >= _ID_END else 0
 
 
@@ -76,7 +78,7 @@ def name_bytes(schema: SchemaName) -> bytes:
 
 
 def with_schema_header(headers: Sequence[Header], side: Side, header: bytes) -> list[Header]:
-    """It replaces those that were there."""
+    """The headers, with `header` in place of those that named the schema of this side."""
     name = HEADERS[side]
     if all(each != name for each, _ in headers):
         return [*headers, (name, header)]

@@ -24,7 +24,9 @@ AskRegistry = Callable[[str, str], Awaitable[Any]]
 
 @dataclass(frozen=True, slots=True)
 class ValueSchema:
-    """`references`: the texts of the schemas that it refers to, by name. Older registries have no `guid`.
+    """A schema as a registry returns it.
+
+    `references`: the texts of the schemas that it refers to, by name. Older registries have no `guid`.
 
     For Protobuf, the texts are descriptors in Base64 if the registry has that format."""
 
