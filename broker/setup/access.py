@@ -38,7 +38,9 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
 
 
 def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
-    """A password cannot be read, so `matches` tests it. If it cannot, an existing password stays."""
+    """Plan the changes of users.
+
+    A password cannot be read, so `matches` tests it. If it cannot, an existing password stays."""
     present = describe_users(client) if users else {}
     untested = []
     for name, user in users.items():

@@ -89,7 +89,9 @@ def apply_with(
 
 
 def _purpose(change: Change) -> Change:
-    """Equal for a change and for what is left of it while a broker shows only some mechanisms of a user."""
+    """A key for comparing changes.
+
+    It is equal for a change and for what is left of it while a broker shows only some mechanisms of a user."""
     return Change("alter", change.kind, change.name) if change.kind == "user" else change
 
 

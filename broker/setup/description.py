@@ -65,7 +65,9 @@ class Count:
 
 @dataclass(frozen=True, slots=True)
 class Topic:
-    """Without `partitions` or `replicas`, a new topic gets the broker's default, and an existing one may have any."""
+    """A topic of the set-up.
+
+    Without `partitions` or `replicas`, a new topic gets the broker's default, and an existing one may have any."""
 
     place: Place
     name: str
@@ -111,7 +113,7 @@ class Quota:
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """`Setup()` asks for nothing. A subject comes after those that it refers to."""
+    """Everything that a set-up asks for. `Setup()` asks for nothing. A subject comes after those that it refers to."""
 
     topics: Mapping[str, Topic] = field(default_factory=dict)
     groups: Mapping[str, Group] = field(default_factory=dict)

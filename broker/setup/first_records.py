@@ -114,7 +114,9 @@ class FirstRecords:
 
 
 def _explain(plan: Plan, topic: str, file: RecordsFile, other_count: int, ends: Mapping[int, int]) -> None:
-    """`other_count` is the number of records in another file that a run began to write, or 0."""
+    """Add to the plan why the first records are not written.
+
+    `other_count` is the number of records in another file that a run began to write, or 0."""
     if sum(ends.values()) < other_count:
         plan.conflicts.append(
             f"{file.place}: topic {topic} has only a part of {other_count:,} other first records, because a run was "
@@ -129,6 +131,6 @@ def _producer_id(records: FileRecords) -> int:
 
 
 def _record_count(producer_id: int) -> int:
-    """0 for the ids of other programs."""
+    """The number of records that a producer id encodes. 0 for the ids of other programs."""
     is_ours = CHOSEN_PRODUCER_ID_MIN <= producer_id < 2 * CHOSEN_PRODUCER_ID_MIN
     return (producer_id - CHOSEN_PRODUCER_ID_MIN) >> _DIGEST_BITS if is_ours else 0

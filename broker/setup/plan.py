@@ -26,7 +26,9 @@ _MISTAKES = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """`action` is create, alter or write. `kind` is topic, group, schema, records, quota, user or acl."""
+    """One change to a cluster.
+
+    `action` is create, alter or write. `kind` is topic, group, schema, records, quota, user or acl."""
 
     action: str
     kind: str
@@ -39,7 +41,9 @@ class Change:
 
 @dataclass(slots=True)
 class Outcome:
-    """`conflicts` name what the file asks for and no change can reach, such as fewer partitions.
+    """The result of planning or applying a set-up.
+
+    `conflicts` name what the file asks for and no change can reach, such as fewer partitions.
 
     `notes` are for people, and mean no failure: for example that a password could not be compared."""
 
@@ -50,7 +54,9 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """`make` returns False if another run has been faster. Anything else means that it has made the change."""
+    """A change, and the function that makes it.
+
+    `make` returns False if another run has been faster. Anything else means that it has made the change."""
 
     change: Change
     make: Callable[[], bool | None]
@@ -58,7 +64,7 @@ class Step:
 
 @dataclass(slots=True)
 class Plan:
-    """Making a plan changes nothing."""
+    """The steps that apply a set-up. Making a plan changes nothing."""
 
     steps: list[Step] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)

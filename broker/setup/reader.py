@@ -156,7 +156,7 @@ def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
 
 
 def _settings(node: Node | None) -> dict[str, Setting]:
-    """A list becomes Kafka's list with commas."""
+    """Read the settings of a topic or group. A list becomes Kafka's list with commas."""
     settings = {}
     for entry in _named(node) if node else ():
         items = entry.value if isinstance(entry.value, list) else [entry]
@@ -217,7 +217,7 @@ def _subject(node: Node) -> Subject:
 
 
 def _user(node: Node, environment: Mapping[str, str]) -> User:
-    """Errors name no key: after a missing space or quotation mark, it can be a part of the password."""
+    """Read one user. Errors name no key: after a missing space or quotation mark, it can be a part of the password."""
     keys = ("password", "mechanisms")
     given = node.entries()
     for key, entry in given.items():

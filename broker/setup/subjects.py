@@ -55,7 +55,9 @@ class Subjects:
             plan.add(change, partial(self._register, subject))
 
     def id_of(self, name: str) -> int | None:
-        """None if the file has no such subject, and NO_ID if its schema is not registered yet."""
+        """The id of a subject's schema.
+
+        None if the file has no such subject, and NO_ID if its schema is not registered yet."""
         if name not in self._subjects:
             return None
         return int(self._registered[name]["id"]) if name in self._registered else NO_ID
@@ -91,7 +93,9 @@ class Subjects:
         return subject.name in self._registered
 
     def _request(self, subject: Subject) -> dict[str, Any] | None:
-        """None if it refers to a schema of the file that is not registered yet."""
+        """The body of the request that registers a schema.
+
+        None if it refers to a schema of the file that is not registered yet."""
         references = []
         for name, referred in subject.references.items():
             found = self._registered.get(referred) if referred in self._subjects else self._other(subject, referred)
@@ -113,7 +117,9 @@ class Subjects:
         return self._registry.get(f"/subjects/{_quoted(name)}/versions/latest")
 
     def _check_text(self, subject: Subject) -> None:
-        """A registry cannot check a schema before it has those that it refers to."""
+        """Check a schema without the registry.
+
+        A registry cannot check a schema before it has those that it refers to."""
         if subject.type in supported_types():
             try:
                 parse_text(subject.type, subject.text, tuple(self._referred_texts(subject).items()), True, False)

@@ -64,7 +64,9 @@ def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict
 
 
 def check_collisions(topics: Mapping[str, Topic]) -> None:
-    """The broker would only refuse the second topic when the first one exists."""
+    """Raises SetupError if two names differ only in `.` and `_`.
+
+    The broker would only refuse the second topic when the first one exists."""
     seen: dict[str, Topic] = {}
     for name, topic in topics.items():
         if (other := seen.setdefault(name.replace(".", "_"), topic)) is not topic:
@@ -177,7 +179,7 @@ def wait_for_topics(client: Client, topics: Sequence[Topic]) -> None:
 
 
 def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics: Collection[str]) -> None:
-    """`topics` are those of the file."""
+    """Plan the settings of groups. `topics` are those of the file."""
     names = [name for name, group in groups.items() if group.settings]
     described = describe_many_configs(client, ResourceType.GROUP, names)
     for name in names:
@@ -189,7 +191,9 @@ def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics:
 
 
 def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: Described) -> None:
-    """A value that only equals the broker's default is set, too: the default can change."""
+    """Plan the settings of a topic or group.
+
+    A value that only equals the broker's default is set, too: the default can change."""
     known: Collection[str]
     if isinstance(owner, Topic):
         kind, source, known = ResourceType.TOPIC, ConfigSource.TOPIC, TOPIC_DEFINITIONS

@@ -101,7 +101,7 @@ def _hint(word: str, known: Collection[str]) -> str:
 
 
 def read_tree(path: str) -> Node:
-    """Raises SetupError."""
+    """Read a YAML file. Raises SetupError."""
     import yaml  # Imported late: KAFKA_CREATE_TOPICS does not need it.
 
     lines = _read_lines(path)
