@@ -47,7 +47,7 @@ class ShareSummary:
 
 
 class ShareStateClient:
-    """No method raises KafkaError: each partition has its own error code.
+    """A client for the share coordinators. No method raises KafkaError: each partition has its own error code.
 
     `ensure_topic` creates `__share_group_state` if it is missing. `connect(node id, client id)` opens a connection to
     another broker."""

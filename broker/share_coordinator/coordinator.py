@@ -163,7 +163,7 @@ class ShareCoordinator:
             task.cancel()
 
     def share_partitions(self) -> list[Collection[SharePartitionId]]:
-        """Those that have a state here, in parts. Read them before the next `await`."""
+        """The share partitions that have a state here, in parts. Read them before the next `await`."""
         return [shard.share_partitions for shard in self._runtime.shards()]
 
     def partition_of(self, coordinator_key: str) -> int:
@@ -311,7 +311,9 @@ def _requested(request: Any) -> Steps[list[tuple[SharePartitionId, Any]]]:
 
 
 def _response(request: Any, results: Sequence[Any]) -> Steps[Response]:
-    """`results` has a result or a KafkaError for each share partition of the request."""
+    """Build the response to a request.
+
+    `results` has a result or a KafkaError for each share partition of the request."""
     api = STATE_APIS[type(request)]
     response: Any = api.response()
     remaining = iter(results)

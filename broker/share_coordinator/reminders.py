@@ -35,7 +35,9 @@ class _Leader(NamedTuple):
 
 
 class Reminders:
-    """`write(group, partitions)` writes the dead letters of this node, and `watch` lets it look for deleted jobs.
+    """Sends the reminders.
+
+    `write(group, partitions)` writes the dead letters of this node, and `watch` lets it look for deleted jobs.
 
     `connect(node id, client id)` connects to another node."""
 
@@ -73,7 +75,7 @@ class Reminders:
     # --- dead letters ------------------------------------------------------------------------------------------
 
     def send(self, share_partitions: Sequence[SharePartitionId]) -> None:
-        """The share coordinator repeats this until the dead letters are written."""
+        """Remind leaders to write dead letters. The share coordinator repeats this until they are written."""
         self._begin(self._send(share_partitions), "remind-of-dead-letters")
 
     async def _send(self, share_partitions: Sequence[SharePartitionId]) -> None:
@@ -105,7 +107,7 @@ class Reminders:
                     image = None  # The next check tries again.
 
     async def _let_watch(self, leader: _Leader, share_partitions: Sequence[SharePartitionId]) -> bool:
-        """Returns whether the leader has answered."""
+        """Ask a leader to watch these share partitions for deleted jobs. Returns whether the leader has answered."""
         for start in range(0, len(share_partitions), PARTITIONS_PER_REQUEST):
             some = share_partitions[start : start + PARTITIONS_PER_REQUEST]
             if leader.node_id == self._node_id:
@@ -122,7 +124,9 @@ class Reminders:
     def _by_leader(
         self, share_partitions: Iterable[SharePartitionId], informed: Mapping[SharePartitionId, _Leader]
     ) -> Steps[dict[_Leader, list[SharePartitionId]]]:
-        """Leaves out those without a leader, and those whose present leader is in `informed`."""
+        """Group share partitions by leader.
+
+        Leaves out those without a leader, and those whose present leader is in `informed`."""
         by_leader: dict[_Leader, list[SharePartitionId]] = {}
         image = self._publisher.image
         for each in share_partitions:
@@ -135,7 +139,7 @@ class Reminders:
         return by_leader
 
     async def _tell(self, leader: int, by_group: ByGroup, tag: int) -> bool:
-        """Returns whether the leader has answered."""
+        """Send a reminder to another node. Returns whether the leader has answered."""
         names = self._publisher.image.topics_by_id
         request = messages.DescribeShareGroupOffsetsRequest(unknown_tagged_fields=[(tag, b"")])
         for group_id, partitions in by_group.items():

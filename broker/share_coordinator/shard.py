@@ -59,7 +59,9 @@ LaterRule: TypeAlias = Callable[["ShareStateShard", ShareDecision], None]
 
 @dataclass(slots=True)
 class _Stored:
-    """`state` has no batches. They are in `batches`, which can be long and change with every update."""
+    """The state of one share partition.
+
+    `state` has no batches. They are in `batches`, which can be long and change with every update."""
 
     state: ShareState
     batches: StateBatches
@@ -73,7 +75,9 @@ class _Stored:
 
 
 class ShareStateShard:
-    """`partition_count_of` returns the number of partitions of a topic id, or 0 if the topic does not exist.
+    """The state of one partition of `__share_group_state`.
+
+    `partition_count_of` returns the number of partitions of a topic id, or 0 if the topic does not exist.
 
     `prune` is called from time to time. It deletes the records before `first_needed_offset`.
 
@@ -136,7 +140,7 @@ class ShareStateShard:
         """Does nothing: the coordinator's own records do not belong to transactions."""
 
     def state(self, partition: SharePartitionId) -> ShareState | None:
-        """Without its batches."""
+        """The state of a share partition without its batches, or None if it has none."""
         stored = self._stored.get(partition)
         return None if stored is None else stored.state
 
@@ -303,7 +307,7 @@ class ShareStateShard:
         _: DeleteShareGroupStateRequestPartitionData,
         decision: ShareDecision,
     ) -> PartitionResult:
-        """It is no error if there is no state."""
+        """Delete the state of a share partition. It is no error if there is none."""
         self._check_exists(partition)
         if partition in self._stored:
             decision.records.append(ShareSnapshot(partition, None))
@@ -315,7 +319,7 @@ class ShareStateShard:
         _: ReadShareGroupStateRequestPartitionData,
         decision: ShareDecision,
     ) -> ReadShareGroupStateSummaryResponsePartitionResult:
-        """Start offset -1 if there is no state."""
+        """The summary of a share partition's state. Its start offset is -1 if there is no state."""
         self._check_exists(partition)
         state = self.state(partition)
         summary = ReadShareGroupStateSummaryResponsePartitionResult(

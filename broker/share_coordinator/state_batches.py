@@ -23,7 +23,7 @@ class RecordState(IntEnum):
 
 
 class StateBatch(NamedTuple):
-    """`last_offset` is inclusive, as in Kafka's records."""
+    """A range of records with the same delivery state and count. `last_offset` is inclusive, as in Kafka's records."""
 
     first_offset: int
     last_offset: int
