@@ -67,7 +67,9 @@ class Destination:
 
 @dataclass(slots=True)
 class DeadLetterCounts:
-    """By group, since the node has started. `requests` are attempts to write, and `failures` those without success."""
+    """Counts of dead letters by group, since the node has started.
+
+    `requests` are attempts to write, and `failures` those without success."""
 
     records: Counter[str] = field(default_factory=Counter)
     requests: Counter[str] = field(default_factory=Counter)
@@ -75,7 +77,9 @@ class DeadLetterCounts:
 
 
 class DeadLetterQueues:
-    """`create(topic, settings)` creates a topic, which may exist already. It raises KafkaError.
+    """Finds dead letter queues, and writes to them.
+
+    `create(topic, settings)` creates a topic, which may exist already. It raises KafkaError.
 
     `connect(node id, client id)` opens a connection to another broker."""
 

@@ -64,7 +64,9 @@ HEADER_PREFIX = "__dlq.errors."
 
 @dataclass(frozen=True, slots=True)
 class WaitingLetters:
-    """`problem` says why they are not written. Empty if they are being written."""
+    """The number of dead letters that are not written yet.
+
+    `problem` says why they are not written. Empty if they are being written."""
 
     count: int
     problem: str
@@ -80,7 +82,9 @@ class _Originals:
 
 
 class DeadLetters:
-    """`confirm(records)` stores that these records are ARCHIVING. It returns an error if that is not possible.
+    """The dead letters that one share partition has to write.
+
+    `confirm(records)` stores that these records are ARCHIVING. It returns an error if that is not possible.
 
     `on_written(records)` is called when their dead letters are written, or lost. Both store something, and may close
     the share partition. `on_idle` is called when no dead letters are left."""
@@ -143,7 +147,7 @@ class DeadLetters:
             self._on_idle()
 
     def close(self) -> None:
-        """The next leader continues."""
+        """Stop writing. The next leader continues."""
         self._waiting.clear()
         if self._writing is not None:
             self._writing.cancel()
@@ -184,7 +188,7 @@ class DeadLetters:
         return is_final and self._config().errors_deadletterqueue_drop_on_error_enable
 
     def _report(self, problem: str) -> None:
-        """Each problem is logged once, because the write is repeated."""
+        """Log why dead letters wait. Each problem is logged once, because the write is repeated."""
         if problem != self._problem:
             self._problem = problem
             logger.warning("%s wait, and the write is repeated: %s", self._name, problem)
@@ -265,7 +269,7 @@ class DeadLetters:
             return False  # A letter without a copy can still be written.
 
     def _headers(self, source: str, offset: int, dead: DeadRecords) -> list[Header]:
-        """In Kafka's order."""
+        """The headers of a dead letter, in Kafka's order."""
         values = {
             "topic": source,
             "partition": self._identity.index,

@@ -19,7 +19,7 @@ class DelayedRecords:
     def __init__(self, unchecked: Iterable[Span] = ()) -> None:
         self.delayed_count = 0
         self._by_due_time: SortedList[Delayed] = SortedList()
-        # The first offsets of these.
+        # The first offsets of the delayed ranges.
         self._firsts: SortedList[int] = SortedList()
         self._unchecked: deque[Span] = deque()
         self._unchecked_count = 0
@@ -46,14 +46,14 @@ class DelayedRecords:
         return self._unchecked[0].first if self._unchecked else None
 
     def add_unchecked(self, span: Span) -> None:
-        """Its records are after all other unchecked ones."""
+        """Add records whose due time is unknown. They must come after all other unchecked ones."""
         self._unchecked_count += _size(span)
         if self._unchecked and self._unchecked[-1].last + 1 == span.first:
             span = Span(self._unchecked.pop().first, span.last)
         self._unchecked.append(span)
 
     def check_again(self) -> None:
-        """The rule for due times has changed."""
+        """Make all records unchecked again, because the rule for due times has changed."""
         unchecked = sorted(self.take_all())
         for span in unchecked:
             self.add_unchecked(span)

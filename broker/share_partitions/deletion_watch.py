@@ -38,7 +38,7 @@ WAIT_S = 0.5
 
 
 class _Deletions(NamedTuple):
-    """It changes when a log may have lost records."""
+    """A summary of a log that changes when the log may have lost records."""
 
     leader_epoch: int
     compaction_count: int
@@ -47,7 +47,7 @@ class _Deletions(NamedTuple):
 
 @dataclass(slots=True)
 class _Watched:
-    """`checked` is what the last complete check has covered."""
+    """The state of one watched share partition. `checked` is what the last complete check has covered."""
 
     until_ms: int = 0
     checked: _Deletions | None = None
@@ -55,7 +55,9 @@ class _Watched:
 
 
 class DeletionWatch:
-    """`led` returns those of some partitions that this node leads. `has_members` says whether a group reads here."""
+    """Watches share partitions for deleted jobs.
+
+    `led` selects the partitions that this node leads. `has_members` says whether a group reads here."""
 
     def __init__(
         self,
@@ -143,7 +145,10 @@ class DeletionWatch:
             task.add_done_callback(partial(self._checked, group_id))
 
     def _knows_all_records(self, partition: Partition) -> bool:
-        """The jobs of a mirror's copy run in another cluster. Object storage may have jobs before a gap."""
+        """Whether this node can tell which jobs are deleted.
+
+        It cannot in a mirrored topic, whose jobs run in another cluster, or if object storage may have jobs before a
+        gap."""
         copies = self._publisher.image.remote_logs.get((partition.topic_id, partition.index))
         first_copied = None if copies is None else copies.start_offset
         return not partition.mirror and (first_copied is None or first_copied >= partition.log_start_offset)
@@ -170,7 +175,7 @@ class DeletionWatch:
             )
 
     async def _check_partition(self, group_id: str, partition: Partition, watched: _Watched, start_offset: int) -> None:
-        """`start_offset` is the stored one."""
+        """Give up the deleted jobs of one share partition. `start_offset` is its stored start offset."""
         deletions, config, holes = _deletions(partition), self._table.config_of(group_id), NO_HOLES
         if start_offset == NO_START_OFFSET:
             # Loading stores the start. Other groups choose theirs when the first member fetches.

@@ -94,7 +94,7 @@ class DeliveryDelays:
         return self._records.next_due_ms
 
     def close(self) -> None:
-        """The next leader reads the due times again."""
+        """Stop all tasks and timers. The next leader reads the due times again."""
         for task in (self._checking, self._unpacking):
             if task is not None:
                 task.cancel()
@@ -104,14 +104,14 @@ class DeliveryDelays:
             self._log.copies.close()
 
     def end(self) -> None:
-        """The group does not delay jobs any more."""
+        """Free all delayed jobs, because the group does not delay jobs any more."""
         self.close()
         self._locks.delayed = None
         self._records.check_again()  # It joins neighbours, so that there are few ranges.
         self._locks.add_due(self._records.take_all())
 
     def check_again(self) -> None:
-        """Due times have changed."""
+        """Read all due times again, because they have changed."""
         self._records.check_again()
 
     def update(self, config: GroupConfig) -> None:
@@ -166,7 +166,9 @@ class DeliveryDelays:
         return self._give_up_unchecked(self._records.drop_holes(holes), config)
 
     def _give_up_unchecked(self, lost: Sequence[Span], config: GroupConfig) -> tuple[StateBatch, ...]:
-        """They may have been delayed jobs. But if they exceed the limit for those, they were a backlog."""
+        """Give up deleted records whose due time is unknown.
+
+        They may have been delayed jobs. But if they exceed the limit for those, they were a backlog."""
         may_be_delayed = record_count(lost) <= config.share_delivery_delay_max_records
         return self._locks.give_up(lost, with_letters=may_be_delayed and bool(config.errors_deadletterqueue_topic_name))
 
@@ -208,7 +210,7 @@ class DeliveryDelays:
     # --- due jobs ----------------------------------------------------------------------------------------------
 
     def _free_due(self) -> bool:
-        """Returns whether members can acquire more."""
+        """Free the jobs that are due. Returns whether members can acquire more."""
         due = self._records.take_due(self._clock.now_ms(), self._locks.room(self._config))
         if due:
             self._locks.add_due(due)
@@ -279,7 +281,9 @@ class DeliveryDelays:
         self._on_free()
 
     def _check_batches(self, data: bytes | memoryview, start_offset: int, hidden: Set[Span]) -> Steps[bool]:
-        """Returns whether members can acquire more. The batches in `hidden` have no jobs, because they are aborted."""
+        """Read the due times in these batches.
+
+        Returns whether members can acquire more. The batches in `hidden` have no jobs, because they are aborted."""
         has_due = False
         for position, header in iterate_batches(data):
             # After a compaction or a change of the rule, earlier records are unchecked again.
@@ -305,7 +309,7 @@ class DeliveryDelays:
         return has_due
 
     def _add_checked(self, header: BatchHeader, found: Sequence[Delayed], earlier_ms: int) -> bool:
-        """Returns whether members can acquire more."""
+        """Add the due times that were found in one batch. Returns whether members can acquire more."""
         unreadable = [Span(each.first, each.last) for each in found if each.due_ms == UNREADABLE]
         if unreadable:
             # After a restart, the batch may be read for its other jobs. The finished ones were reported before.

@@ -18,7 +18,9 @@ SHOWN_MS = 600_000
 
 
 class Expired(NamedTuple):
-    """`partition` is a name like `orders-0`, and `last_ms` a Unix time. `settings` are those at that time."""
+    """The expired locks of one share partition.
+
+    `partition` is a name like `orders-0`, and `last_ms` a Unix time. `settings` are those at that time."""
 
     partition: str
     records: int

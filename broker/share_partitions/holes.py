@@ -18,7 +18,9 @@ HOLES_MAX = 2000
 
 
 class Holes(NamedTuple):
-    """`spans` are sorted. `later_count` is the number of offsets in the holes after the first HOLES_MAX."""
+    """The offset ranges that compaction has removed.
+
+    `spans` are sorted. `later_count` is the number of offsets in the holes after the first HOLES_MAX."""
 
     spans: Sequence[Span] = ()
     later_count: int = 0
@@ -28,7 +30,7 @@ NO_HOLES = Holes()
 
 
 async def find_holes(partition: Partition, start_offset: int, config: GroupConfig) -> Holes:
-    """Raises KafkaError and StorageError."""
+    """Find the offsets from `start_offset` on that compaction has removed. Raises KafkaError and StorageError."""
     isolation, log = isolation_of(config), partition.log
     # The last segment is never compacted.
     end_offset = min(log.active.base_offset, partition.end_offset(isolation))

@@ -39,7 +39,7 @@ KEPT_MS = 300_000
 
 
 class JobCounter:
-    """`find` returns a share partition that is loaded for members."""
+    """Counts the jobs of share groups. `find` returns a share partition that is loaded for members."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class JobCounter:
     async def count(
         self, group_id: str, partitions: Sequence[Partition], config: GroupConfig
     ) -> dict[SharePartitionId, Jobs]:
-        """This node leads `partitions`."""
+        """Count the jobs of a group in `partitions`, which this node leads."""
         # Records that are written meanwhile are left out. Otherwise, the count might never end.
         ends = {each: each.end_offset(isolation_of(config)) for each in partitions}
         by_id = {SharePartitionId(group_id, each.topic_id, each.index): each for each in partitions}
@@ -169,7 +169,9 @@ class _Known(NamedTuple):
 
 
 class _DueTimes:
-    """Those that were read in one partition. They are valid while `rule` stays the same. Callers hold `lock`."""
+    """The due times that were read in one partition.
+
+    They are valid while `rule` stays the same. Callers hold `lock`."""
 
     def __init__(
         self, rule: object, partition: Partition, remote_records: RemoteRecords | None, loop: asyncio.AbstractEventLoop
@@ -205,7 +207,7 @@ class _DueTimes:
     async def _read_once(
         self, missing: Sequence[Span], config: GroupConfig, skipped: Sequence[SkippedTime], now_ms: int
     ) -> int:
-        """Returns the last offset that is known now."""
+        """Read due times with one read of the log. Returns the last offset that is known now."""
         offset = missing[0].first
         self._arrived.clear()
         data, aborted = self._log.read(offset, config, max_bytes=READ_BYTES, at_least_one_batch=True)
@@ -247,7 +249,7 @@ def _known(wanted: Sequence[Span], read: list[Span], delayed: list[Delayed], now
 
 
 def _delayed_within(delayed: Sequence[Delayed], spans: Sequence[Span]) -> Iterator[Delayed]:
-    """Both are sorted by offset."""
+    """The parts of `delayed` that lie within `spans`. Both are sorted by offset."""
     for each in delayed:
         place = bisect_left(spans, each.first, key=lambda span: span.last)
         while place < len(spans) and spans[place].first <= each.last:

@@ -28,9 +28,9 @@ from millstream.protocol.records import (
     read_control_type,
 )
 
-# Read at once. A fetch continues until it has enough records.
+# The size of one read. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
-# Of records that a producer wrote without one. It also stands for no limit.
+# The timestamp of records that a producer wrote without one. It also stands for no limit.
 NO_TIMESTAMP = -1
 EARLIEST, LATEST = "earliest", "latest"
 # A duration of ISO 8601 as in share.auto.offset.reset, for example by_duration:P1DT12H.
@@ -39,7 +39,9 @@ _SECONDS = (86_400, 3_600, 60, 1)
 
 
 class LogReader:
-    """`on_read` is called when records from object storage have arrived. Without tiered storage, `remote_records` is
+    """Reads the log of one partition.
+
+    `on_read` is called when records from object storage have arrived. Without tiered storage, `remote_records` is
     None."""
 
     def __init__(
@@ -93,7 +95,7 @@ class LogReader:
         return end_offset if found is None else found.offset
 
     def search_copies(self, config: GroupConfig, now_ms: int) -> asyncio.Future[TimestampOffset | None] | None:
-        """Like `first_offset`, in object storage. None if no search is necessary."""
+        """Like `first_offset`, in the remote segments. None if no search is necessary."""
         reset = config.share_auto_offset_reset
         if self.copies is None or reset in (EARLIEST, LATEST):
             return None
@@ -137,7 +139,9 @@ def duration_ms(reset: str) -> int:
 
 
 class CopiedRecords:
-    """A share fetch takes what is on the disk at once, and cannot wait for object storage.
+    """Reads remote segments in the background.
+
+    A share fetch takes what is on the disk at once, and cannot wait for object storage.
 
     So `take` only begins a read. `on_read` is called when it has ended, and the next `take` returns its result."""
 
@@ -201,7 +205,9 @@ class CopiedRecords:
 
 @dataclass(slots=True)
 class Scan:
-    """`batches` are sorted, and `ends` has the position in the bytes where each of them ends.
+    """The batches of one read, and what the group must not get of them.
+
+    `batches` are sorted, and `ends` has the position in the bytes where each of them ends.
 
     `hidden` are offsets without records for consumers: gaps that compaction left, transaction markers, and for
     read_committed also aborted transactions. `expired` are batches that are too old."""
@@ -243,7 +249,7 @@ def scan(
     aborting: set[int] = set()
     next_offset = offset
     for position, header in iterate_batches(records):
-        # Hot: a batch may have only one record, so this avoids the properties of the header.
+        # Hot path: a batch may have only one record, so this avoids the properties of the header.
         batch = Span(header.base_offset, header.base_offset + header.last_offset_delta)
         if batch.first > next_offset:
             found.hidden.append(Span(next_offset, batch.first - 1))

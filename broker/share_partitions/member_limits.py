@@ -32,7 +32,9 @@ _LIBRDKAFKA = ("librdkafka", "confluent-kafka")
 
 @dataclass(slots=True)
 class _Lowered:
-    """`filled` is when the member got as many records as it may hold, and their number. None if it got fewer."""
+    """The lowered limit of one member.
+
+    `filled` is when the member got as many records as it may hold, and their number. None if it got fewer."""
 
     records: int
     has_expired: bool = False
@@ -45,7 +47,7 @@ class MemberLimits:
         self._lowered: dict[tuple[str, str], _Lowered] = {}
 
     def of(self, group_id: str, member_id: str, config: GroupConfig) -> int | None:
-        """None if the member may hold as many as it asks for."""
+        """How many records the member may hold. None if it may hold as many as it asks for."""
         lowered, of_group = self._lowered.get((group_id, member_id)), config.share_member_max_record_locks
         if lowered is None:
             return of_group or None

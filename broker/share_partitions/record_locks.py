@@ -61,7 +61,9 @@ class Acquired(NamedTuple):
 
 
 class Acknowledgement(NamedTuple):
-    """`types` has one type for all records of the range, or one for each."""
+    """A member's acknowledgement of a range of records.
+
+    `types` has one type for all records of the range, or one for each."""
 
     first_offset: int
     last_offset: int
@@ -431,7 +433,7 @@ class RecordLocks:
         return any(each.state is RecordState.ACQUIRED for each in self._ranges.within(Span(0, offset - 1)))
 
     def _extend_to(self, end_offset: int) -> None:
-        """With delays, the caller has used `add_new`."""
+        """Add new records up to `end_offset`. With delays, the caller has used `add_new`."""
         if end_offset > self.end_offset:
             self._ranges.add(RecordRange(self.end_offset, end_offset - 1))
             self.end_offset = end_offset
@@ -522,7 +524,7 @@ def _given_up(config: GroupConfig) -> RecordState:
 
 
 def dead_records(batches: Iterable[StateBatch], reason: Reason) -> list[DeadRecords]:
-    """Those that wait for their dead letter."""
+    """The records in `batches` that wait for their dead letter."""
     return [
         DeadRecords(first, last, delivery_count, reason)
         for first, last, state, delivery_count in batches

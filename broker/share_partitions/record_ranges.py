@@ -75,7 +75,9 @@ class RecordRange:
 
 
 class RecordRanges:
-    """Iterates by offset. Ranges must not be added or removed during an iteration."""
+    """The ranges of unfinished records, in the order of their offsets.
+
+    Ranges must not be added or removed during an iteration."""
 
     def __init__(self) -> None:
         # Without those that will be finished when their result is stored.
@@ -141,7 +143,7 @@ class RecordRanges:
         self.unfinished_count += records.unfinished_count
 
     def settle(self, records: RecordRange, state: RecordState, deadline_ms: int = 0) -> None:
-        """Nobody has these records any more."""
+        """Give records their next state when no member has them any more. Finished ones are removed."""
         if state in FINISHED:
             self.remove(records)
             return
@@ -174,7 +176,7 @@ def record_count(ranges: Iterable[Span | StateBatch]) -> int:
 
 
 def without(spans: Sequence[Span], removed: Sequence[Span]) -> Iterator[Span]:
-    """Both are sorted."""
+    """The parts of `spans` that are not in `removed`. Both are sorted."""
     for first, last in spans:
         offset, place = first, bisect_left(removed, first, key=lambda span: span.last)
         while place < len(removed) and removed[place].first <= last:

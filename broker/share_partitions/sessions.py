@@ -45,7 +45,7 @@ PARTITIONS_FREE = 1000
 
 @dataclass(eq=False, slots=True)
 class ShareSession:
-    """`epoch` is that of the next request. `partitions` is used as an ordered set."""
+    """The session of one member. `epoch` is that of the next request. `partitions` is used as an ordered set."""
 
     group_id: str
     member_id: str
@@ -65,7 +65,9 @@ class ShareSession:
 
 
 class ShareSessions:
-    """`on_ended(session)` is called when a session ends, however it ends, but not if another one replaces it."""
+    """All share sessions of this broker.
+
+    `on_ended(session)` is called when a session ends, however it ends, but not if another one replaces it."""
 
     def __init__(self, sessions_max: int, on_ended: Callable[[ShareSession], None]) -> None:
         self._sessions_max = sessions_max
@@ -141,7 +143,7 @@ class ShareSessions:
         return sum([len(session.partitions) for session in self._sessions.values()])
 
     def end(self, session: ShareSession) -> None:
-        """Does nothing if the session has ended, or was replaced."""
+        """End a session. Does nothing if it has ended, or was replaced."""
         key = (session.group_id, session.member_id)
         if self._sessions.get(key) is session:
             del self._sessions[key]
@@ -252,7 +254,7 @@ class ShareMembers:
 
 
 def check_names(group_id: str | None, member_id: str | None) -> tuple[str, str]:
-    """Raises INVALID_REQUEST."""
+    """Check and return the group id and member id of a request. Raises INVALID_REQUEST."""
     if group_id is None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, "the request names no group")
     if not member_id or len(member_id) > MEMBER_ID_LENGTH_MAX:

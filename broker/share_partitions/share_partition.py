@@ -79,7 +79,9 @@ class Jobs(NamedTuple):
 
 @dataclass(slots=True)
 class Fetched:
-    """`records` are whole batches. The member may only use the records in `acquired`."""
+    """What a member gets from one share partition.
+
+    `records` are whole batches. The member may only use the records in `acquired`."""
 
     records: list[bytes | memoryview] = field(default_factory=list)
     acquired: list[Acquired] = field(default_factory=list)
@@ -152,7 +154,8 @@ class SharePartition:
     def search_copies(
         self, stored: ReadShareGroupStateResponsePartitionResult
     ) -> asyncio.Future[TimestampOffset | None] | None:
-        """With share.auto.offset.reset=by_duration, a new group may begin in object storage. `load` needs the result.
+        """Search the remote segments for the start of a new group, which may be there with
+        share.auto.offset.reset=by_duration. `load` needs the result.
 
         Returns None if no search is necessary."""
         if stored.error_code or stored.start_offset != NO_START_OFFSET:
@@ -208,7 +211,7 @@ class SharePartition:
             self.loaded.set_result(None)
 
     def close(self, error: ErrorCode) -> None:
-        """Another node leads the partition, or the group has another state."""
+        """Close the share partition, because another node leads the partition or the group has another state."""
         if self.error is not ErrorCode.NONE:
             return
         self.error = error
@@ -319,7 +322,7 @@ class SharePartition:
         return not is_suspect and self._locks.next_offset > batch_end
 
     def _follow_delay_setting(self, config: GroupConfig) -> DeliveryDelays | None:
-        """Returns None if the group does not delay jobs."""
+        """Begin or end delays, as the group's setting says. Returns None if the group does not delay jobs."""
         if not config.share_delivery_delay_enable:
             if self._delays is not None:
                 self._delays.end()
@@ -353,7 +356,7 @@ class SharePartition:
 
     @property
     def locks(self) -> RecordLocks:
-        """Others must not change them."""
+        """The record locks. Callers must not change them."""
         return self._locks
 
     @property
@@ -485,7 +488,7 @@ class SharePartition:
             self._notify()
 
     def pass_time(self, ms: int) -> None:
-        """Only tests need this."""
+        """Let time pass for locks, backoffs and delays. Only tests need this."""
         self._locks.pass_time(ms)
         if self._delays is not None:
             self._delays.check_again()

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class SkippedTime(NamedTuple):
-    """For records that were written before `at_ms`, it is `ms` later."""
+    """Time that a test has skipped. For records that were written before `at_ms`, it is `ms` later."""
 
     at_ms: int
     ms: int

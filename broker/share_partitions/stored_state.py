@@ -41,7 +41,7 @@ class StoredState:
         states: ShareStateClient,
         loop: asyncio.AbstractEventLoop,
     ) -> None:
-        # The one that the coordinator has. A new state has none.
+        # The start offset that the coordinator has. A new state has none.
         self.start_offset = NO_START_OFFSET
         self.failed_write_count = 0
         self._identity = identity

@@ -30,7 +30,7 @@ RELEASES_AT_ONCE = 50
 
 
 class SharePartitionTable:
-    """`config_of` returns the settings of a group."""
+    """Opens and closes the share partitions of this broker. `config_of` returns the settings of a group."""
 
     def __init__(
         self,
