@@ -19,7 +19,7 @@ T = TypeVar("T")
 def _awaited(
     method: Callable[Concatenate[Cluster, P], T],
 ) -> Callable[Concatenate[AsyncCluster, P], Coroutine[Any, Any, T]]:
-    """The same method as a coroutine. A thread runs it."""
+    """Wrap a method of `Cluster` as a coroutine. A thread runs it."""
 
     @wraps(method)
     async def call(self: AsyncCluster, /, *arguments: P.args, **named: P.kwargs) -> T:
@@ -29,7 +29,7 @@ def _awaited(
 
 
 def _at_once(method: Callable[Concatenate[Cluster, P], T]) -> Callable[Concatenate[AsyncCluster, P], T]:
-    """The same method. It only reads and writes small files, so it needs no thread."""
+    """Wrap a method of `Cluster` that only reads and writes small files, and so needs no thread."""
 
     @wraps(method)
     def call(self: AsyncCluster, /, *arguments: P.args, **named: P.kwargs) -> T:

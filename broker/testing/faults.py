@@ -39,7 +39,7 @@ class Fault:
         return self._rules.applied(self._id, self._rule)
 
     def remove(self) -> None:
-        """Requests that it holds are served or disconnected."""
+        """End the fault. Requests that it holds are served or disconnected."""
         self._rules.remove(self._id)
 
     def __enter__(self) -> Self:

@@ -68,7 +68,9 @@ def main() -> None:
 
 
 def _restore(backup: str, directory: Path, cluster: LocalCluster) -> None:
-    """Raises ClientError if the directory has data, or the backup cannot be restored."""
+    """Restore a backup for the nodes.
+
+    Raises ClientError if the directory has data, or the backup cannot be restored."""
     from millstream.broker.backup import clone_backup
     from millstream.broker.metadata import UnknownMetadata
     from millstream.wal import StorageError

@@ -11,7 +11,9 @@ from millstream.broker.testing.host_process import ClusterError
 
 
 def apply_to_running(path: str | PathLike[str], bootstrap: str, registries: str) -> None:
-    """`registries` are URLs with commas between them, or empty. Raises ClusterError unless all of it is applied."""
+    """Apply a set-up file to a running cluster.
+
+    `registries` are URLs with commas between them, or empty. Raises ClusterError unless all of it is applied."""
     try:
         outcome = apply_setup(
             read_setup(path),
