@@ -16,12 +16,13 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 if TYPE_CHECKING:
     from regex import Pattern
 
-# In characters, with repetitions written out: a{100} has 100. Compiling takes up to 15 µs for each character.
+# The longest pattern in characters, with repetitions written out: a{100} has 100. Compiling takes up to 15 µs for each
+# character.
 PATTERN_LENGTH_MAX = 4096
 # Processor time for matching one name, because a pattern may need exponential time.
 MATCHING_TIMEOUT_S = 0.01
 
-# If a group is repeated, it may contain other repetitions.
+# Finds a repetition {n}, and whether it repeats a group. A repeated group may contain other repetitions.
 _REPETITION = re.compile(r"(\)?)\{([0-9]{1,9})")
 # (?x) allows spaces and comments within {n}. Kafka does not know it either.
 _VERBOSE = re.compile(r"\(\?\w*x")
@@ -58,10 +59,10 @@ def name_matcher(pattern: str) -> Callable[[str], bool]:
 
 
 def _matches_in_own_time(expression: Pattern[str], name: str) -> bool:
-    """For a match that has reached its limit. The package `regex` counts the time of all threads, and others can be
-    busy while this one waits for a core.
+    """Repeat a match that has reached its time limit, and count only the time of this thread.
 
-    Raises TimeoutError if this thread alone needs too long."""
+    The package `regex` counts the time of all threads, and others can be busy while this one waits for a core. Raises
+    TimeoutError if this thread alone needs too long."""
     timeout_s = MATCHING_TIMEOUT_S
     while True:
         timeout_s *= 2

@@ -40,9 +40,9 @@ class Session:
     uses_token: bool = False
     client_software_name: str = "unknown"
     client_software_version: str = "unknown"
-    # None for users that are not deleted at run time.
+    # The login, to check whether its user was deleted. None for users that are not deleted at run time.
     revocable_login: RevocableLogin | None = None
-    # None if the login does not expire.
+    # Serves later logins. None if the login does not expire.
     reauthentication: Relogin | None = None
     # True if the request comes from a node itself and not from a client. No client can set it.
     is_internal: bool = False
@@ -125,7 +125,9 @@ class Deferred:
             deliver(response)
 
     def abandon(self) -> None:
-        """The client has disconnected. A subclass that only waits releases what it holds and resolves with None."""
+        """Called when the client has disconnected.
+
+        A subclass that only waits releases what it holds and resolves with None."""
 
     def next_request_arrived(self) -> None:
         """The client has sent another request, which waits for this response. A subclass may stop waiting early."""

@@ -16,12 +16,12 @@ def plain_text(text: str) -> str:
 
 
 def count_text(count: int, noun: str) -> str:
-    """For example "1 message" or "2,000 messages"."""
+    """A count with its noun, for example "1 message" or "2,000 messages"."""
     return f"{count:,} {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 def size_text(size_bytes: int) -> str:
-    """For example "712 B", "1.5 MB" or "23 GB"."""
+    """A size with its unit, for example "712 B", "1.5 MB" or "23 GB"."""
     if size_bytes < 1000:
         return f"{size_bytes} B"
     size = float(size_bytes)

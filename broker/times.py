@@ -15,9 +15,9 @@ _ISO_8601 = re.compile(
     re.ASCII,
 )
 _EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
-# From 1973 to 5138 in seconds. In milliseconds, it would be a moment before March 1973.
+# Numbers that probably count seconds: from 1973 to 5138. As milliseconds, they would be before March 1973.
 _PROBABLY_SECONDS = range(10**8, 10**11)
-# The year 5138 in milliseconds, and 1973 in microseconds.
+# From here on, a number probably counts microseconds. It is the year 5138 in milliseconds, and 1973 in microseconds.
 _PROBABLY_MICROSECONDS = 10**14
 
 
@@ -26,7 +26,7 @@ def looks_like_seconds(time_ms: int) -> bool:
 
 
 def check_milliseconds(time_ms: int) -> int:
-    """`time_ms`, unless it is probably in another unit."""
+    """Returns `time_ms`. Raises ValueError if it is probably in another unit."""
     if looks_like_seconds(time_ms):
         raise ValueError(f"is in seconds, and milliseconds are expected, such as {time_ms * 1000}")
     if time_ms >= _PROBABLY_MICROSECONDS:
