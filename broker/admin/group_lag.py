@@ -16,7 +16,7 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.metadata import RESOURCE_GROUP, MetadataImage
-from millstream.broker.services.end_offsets import TopicPartition
+from millstream.protocol import TopicPartition
 
 # Limit of the partitions without a committed offset, in all groups together. One commit of each group for a topic with
 # many partitions would make them millions.

@@ -17,7 +17,8 @@ from millstream.broker.admin.text_format import family, labels, single
 from millstream.broker.admin.unread_times import Position, UnreadTimes
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import Connect, TopicPartition, end_offsets, start_offsets
+from millstream.broker.services.end_offsets import Connect, end_offsets, start_offsets
+from millstream.protocol import TopicPartition
 
 if TYPE_CHECKING:
     from millstream.broker.share_partitions import SharePartitionManager

@@ -10,7 +10,8 @@ from millstream.broker.admin.group_lag import GroupOffsets
 from millstream.broker.handlers import describe_share_group_offsets
 from millstream.broker.request import RequestContext, internal_session
 from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import TIMEOUT_MS, TopicPartition
+from millstream.broker.services.end_offsets import TIMEOUT_MS
+from millstream.protocol import TopicPartition
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.share_groups import (
     DescribeShareGroupOffsetsRequest,

@@ -14,7 +14,8 @@ from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
 from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import CONSUMER, TIMEOUT_MS, Connect, TopicPartition
+from millstream.broker.services.end_offsets import CONSUMER, TIMEOUT_MS, Connect
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, peek_batch_header
 

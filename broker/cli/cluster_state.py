@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from millstream.broker.cli.local_cluster import LocalCluster
-from millstream.broker.client.client import Bootstrap, Client, TopicPartition, parse_addresses
+from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets
-from millstream.protocol import KafkaError, ProtocolError
+from millstream.protocol import KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 REQUEST_TIMEOUT_S = 1.0

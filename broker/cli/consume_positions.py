@@ -7,10 +7,11 @@ from collections import deque
 
 from millstream.broker.cli.options import parse_time_ms
 from millstream.broker.cli.output import counted, say
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
+from millstream.protocol import TopicPartition
 
 BEGINNING = "beginning"
 END = "end"

@@ -23,7 +23,7 @@ from millstream.broker.cli.output import (
 from millstream.broker.cli.queues import pause, resume, sentences
 from millstream.broker.cli.redrive import redrive
 from millstream.broker.cli.reset_offsets import reset_offsets
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.group_members import SHARE_PROTOCOL
@@ -39,7 +39,7 @@ from millstream.broker.client.groups import (
     uncommitted_records,
 )
 from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 
 app = typer.Typer(
     cls=KafkaGroup,

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 
 import typer
 
-from millstream.broker.client.client import TopicPartition
 from millstream.broker.config.text_files import TextFileError, read_text_file
 from millstream.broker.text import plain_text
+from millstream.protocol import TopicPartition
 from millstream.protocol.primitives import STRING_SIZE_MAX
 
 DELIMITERS = (",", ";", "\t")

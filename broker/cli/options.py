@@ -16,10 +16,10 @@ from typing import Annotated, Any, get_type_hints
 import typer
 
 from millstream.broker.cli.output import say
-from millstream.broker.client.client import Bootstrap, Client, TopicPartition, parse_addresses
+from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, UnknownTopic, Unreachable
 from millstream.broker.times import check_milliseconds, iso_milliseconds
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 
 Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 NamesOnly = Annotated[bool, typer.Option("--names", help="Print only the names, one on each line.")]

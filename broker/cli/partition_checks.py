@@ -10,9 +10,10 @@ import typer
 
 from millstream.broker.cli.options import Json, Yes, confirm, named_partitions
 from millstream.broker.cli.output import counted, partition_names, say, show_json, show_rows
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.text import size_text
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import CheckLogRequest, CheckLogResponse
 

@@ -6,14 +6,14 @@ import time
 from collections.abc import Sequence
 
 from millstream.broker.cli.output import counted, progress_bar, say
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_configs, describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import THROTTLED_RATES, THROTTLED_REPLICAS, Move, moves_to, throttle_settings
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import ReplicaSizes, elect_leaders, reassign, replica_sizes, running_moves
 from millstream.broker.metadata import machine_in
-from millstream.protocol import ApiKey, KafkaError
+from millstream.protocol import ApiKey, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
 

@@ -28,11 +28,12 @@ from millstream.broker.cli.partition_moves import (
     new_plan,
     wait_for_moves,
 )
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.client.reassignments import elect_leaders, running_moves
 from millstream.broker.text import size_text
+from millstream.protocol import TopicPartition
 
 app = typer.Typer(
     cls=KafkaGroup,

@@ -20,7 +20,7 @@ from millstream.broker.cli.cluster_health import fenced_brokers
 from millstream.broker.cli.node_log import log_to_stderr
 from millstream.broker.cli.output import counted
 from millstream.broker.cli.partition_moves import clear_throttle, full_sizes, new_plan, start_moves
-from millstream.broker.client.client import Bootstrap, Client, TopicPartition
+from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.broker.client.moves import Move
 from millstream.broker.client.partition_plans import Assignments, Plan
@@ -31,6 +31,7 @@ from millstream.broker.node.security import peer_security
 from millstream.broker.platform.data_directory import DiskSpace, disk_space
 from millstream.broker.processes.child import connect_to_parent
 from millstream.broker.text import size_text
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 

@@ -21,6 +21,7 @@ from millstream.broker.schemas.line_files import read_lines
 from millstream.broker.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
@@ -162,7 +163,7 @@ def produce(
         producer = Producer(
             client,
             topic,
-            acks=-1 if acks is Acks.ALL else int(acks.value),
+            acks=ACKS_ALL if acks is Acks.ALL else int(acks.value),
             compression=Compression[compression.name],
             partition=partition,
         )

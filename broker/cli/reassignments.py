@@ -16,10 +16,11 @@ from millstream.broker.cli.options import Throttle, parse_nodes
 from millstream.broker.cli.output import partition_names, show
 from millstream.broker.cli.partition_moves import available_nodes, clear_throttle, new_plan, start_moves
 from millstream.broker.cli.reassignment_files import read_directories, read_replicas, replicas_as_json
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.moves import Move
 from millstream.broker.client.reassignments import check_directories, reassignments, running_moves
+from millstream.protocol import TopicPartition
 
 PlanFile = Annotated[str, typer.Argument(metavar="PLAN.json", help="A file from `plan` or kafka-reassign-partitions.")]
 

@@ -11,12 +11,12 @@ from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.options import Json, Yes, confirm, named_partitions, parse_time_ms
 from millstream.broker.cli.output import counted, raise_all, say, show_json, show_rows
 from millstream.broker.cli.reassignment_files import read_offsets
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at
 from millstream.broker.client.records import delete_records
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Delete records up to an offset or a time.")
 

@@ -13,14 +13,14 @@ from millstream.broker.cli.offset_files import GroupOffsets, line_of, offsets_of
 from millstream.broker.cli.options import TOPIC_OPTION, Json, named_partitions, with_options
 from millstream.broker.cli.output import counted, say, show, show_json, show_rows
 from millstream.broker.cli.reset_targets import NoOffsets, Target, limited_offsets, target_options
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.groups import describe_group, is_share_group
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.text import plain_text
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
 

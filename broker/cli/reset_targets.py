@@ -13,9 +13,10 @@ import typer
 
 from millstream.broker.cli.options import parse_time_ms
 from millstream.broker.cli.output import partition_names, say
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
+from millstream.protocol import TopicPartition
 
 _DURATION = re.compile(r"P(?:(\d+)D)?(?:T(?=\d)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?")
 

@@ -10,7 +10,7 @@ import typer
 from millstream.broker.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.cli.options import Json
 from millstream.broker.cli.output import counted, partition_names, say, show_json, show_result, show_rows
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.transactions import (
     DescribedTransaction,
     OpenTransaction,
@@ -19,6 +19,7 @@ from millstream.broker.client.transactions import (
     hanging_transactions,
     list_transactions,
 )
+from millstream.protocol import TopicPartition
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones."

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.errors import ClientError, TimedOut, UnknownTopic, Unreachable, check
-from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from millstream.protocol.messages.metadata import (
     MetadataRequest,
@@ -39,8 +39,6 @@ TRANSACTION_KEY = 1
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
-
-TopicPartition = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import (
     DECOMPRESSED_BYTES_MAX,
     PARTITION_BYTES,
@@ -22,7 +22,7 @@ from millstream.broker.client.consumer import (
 )
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.records import Buffer, Record, is_legacy, read_batch_header, read_message_set, read_records
 
 # The last committed record is searched in so many offsets first, and then in ever more.

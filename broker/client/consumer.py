@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
-from millstream.broker.client.client import RETRY_BACKOFF_S, Client, TopicPartition
+from millstream.broker.client.client import RETRY_BACKOFF_S, Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import (
     AbortedTransaction,
     FetchPartition,

@@ -25,7 +25,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError, Unreachable
@@ -38,7 +38,7 @@ from millstream.broker.client.offsets import (
 )
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import share_offsets
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.records import Header, Record
 

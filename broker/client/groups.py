@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
 from millstream.broker.client.group_members import (
@@ -18,7 +18,7 @@ from millstream.broker.client.group_members import (
     members_of,
 )
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
-from millstream.protocol import ApiKey, ErrorCode, KafkaError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,
     OffsetDeleteRequestPartition,

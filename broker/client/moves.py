@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from millstream.broker.client.client import TopicPartition
 from millstream.broker.client.partition_plans import Assignments
+from millstream.protocol import TopicPartition
 from millstream.protocol.config_numbers import ResourceType
 
 THROTTLED_REPLICAS = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")

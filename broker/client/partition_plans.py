@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 
-from millstream.broker.client.client import TopicPartition
 from millstream.broker.client.errors import ClientError
+from millstream.protocol import TopicPartition
 
 Assignments = Mapping[TopicPartition, Sequence[int]]
 

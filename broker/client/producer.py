@@ -17,6 +17,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.messages.produce import (
+    ACKS_ALL,
     PartitionProduceData,
     PartitionProduceResponse,
     ProduceRequest,
@@ -30,7 +31,6 @@ from millstream.protocol.records import Compression, Header, Record, build_batch
 # Later versions identify topics by id.
 PRODUCE_BY_NAME_MAX_VERSION = 12
 NO_TOPIC_ID = bytes(16)
-ACKS_ALL = -1
 
 # Must stay below the broker's message.max.bytes, which is 1 MiB by default.
 BATCH_BYTES = 512 * 1024

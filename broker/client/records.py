@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from millstream.broker.client.client import Client, TopicPartition
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.broker.client.client import Client
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.topics import (
     DeleteRecordsPartition,
     DeleteRecordsRequest,

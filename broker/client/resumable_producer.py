@@ -9,13 +9,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import check
-from millstream.broker.client.producer import ACKS_ALL, PRODUCE_BY_NAME_MAX_VERSION, RECORD_OVERHEAD_BYTES
+from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, RECORD_OVERHEAD_BYTES
 from millstream.broker.client.transactions import describe_producers
-from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.messages.produce import (
+    ACKS_ALL,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch
 
 BATCH_BYTES_MAX = 1024 * 1024

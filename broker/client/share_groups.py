@@ -6,10 +6,10 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
 from millstream.broker.client.offsets import end_offsets
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.share_groups import (
     DEAD_LETTERS_TAG,
     EXPIRED_LOCKS_TAG,

@@ -11,11 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import TimedOut, check
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.produce import (
+    ACKS_ALL,
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
@@ -40,7 +41,6 @@ ADD_PARTITIONS_MAX_VERSION = 3
 END_MAX_VERSION = 4
 # The pause before a retry. After a transaction has ended, its markers take a few milliseconds.
 RETRY_S = 0.01
-ACKS_ALL = -1
 # A leader waits for its followers for this share of the client's timeout. Its answer then names the slow partitions.
 REPLICATION_SHARE = 0.75
 SEQUENCE_MASK = 0x7FFF_FFFF

@@ -27,7 +27,7 @@ from millstream.broker.controller.broker_registry import (
     registered,
 )
 from millstream.broker.controller.broker_sessions import ReplicaKey, ReportedReplicas
-from millstream.broker.controller.elect_leaders import TopicPartition, all_partitions, decide_elections
+from millstream.broker.controller.elect_leaders import all_partitions, decide_elections
 from millstream.broker.controller.isr_changes import decide_isr_changes
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
@@ -50,6 +50,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata_log import LeadershipWatch, uuid_text
 from millstream.broker.platform.clock import Clock
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import AlterPartitionRequest, AlterPartitionResponse
 

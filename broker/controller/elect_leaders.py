@@ -15,10 +15,9 @@ from millstream.broker.metadata import (
     PartitionChangeRecord,
     PartitionImage,
 )
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# (topic, partition)
-TopicPartition = tuple[str, int]
 NO_REPORTS: ReportsByNode = MappingProxyType({})
 
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupLogRecord, OffsetRecord
 from millstream.broker.metadata import TopicImage
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.group_records import OffsetCommitValue
 from millstream.protocol.primitives import ZERO_UUID
@@ -50,7 +51,6 @@ class CommittedOffset:
 
 
 Partitions = dict[int, CommittedOffset]
-TopicPartition = tuple[str, int]
 
 
 class OffsetStore:

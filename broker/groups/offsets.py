@@ -8,16 +8,12 @@ from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.coordination import Reply, TransactionalProducer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.group import Group
-from millstream.broker.groups.offset_store import (
-    CommittedOffset,
-    Partitions,
-    TopicPartition,
-    deleted_topic_records,
-)
+from millstream.broker.groups.offset_store import CommittedOffset, Partitions, deleted_topic_records
 from millstream.broker.groups.records import GroupDecision, OffsetRecord
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.request import RequestContext
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,

@@ -20,13 +20,14 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, DESCRIBE_CLUSTER, DESCRIBE_GROUP, DESCRIBE_TOPIC
 from millstream.broker.services import Services
 from millstream.broker.services.access import check, is_allowed, require
-from millstream.broker.services.end_offsets import TIMEOUT_MS, TopicPartition, end_offsets
+from millstream.broker.services.end_offsets import TIMEOUT_MS, end_offsets
 from millstream.broker.services.other_nodes import ask_node
 from millstream.broker.services.share_groups import refusal, share_groups, share_partitions
 from millstream.broker.share_coordinator import NO_START_OFFSET, ShareSummary
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.log_reader import EARLIEST
 from millstream.broker.share_partitions.share_partition import Jobs
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.primitives import ZERO_UUID

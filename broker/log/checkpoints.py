@@ -19,6 +19,7 @@ from millstream.broker.log.disk import Disk
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.broker.log.partition_log import LogChanges, PartitionLog
 from millstream.broker.log.recovery_point import RecoverableLog
+from millstream.protocol import TopicPartition
 from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
@@ -43,8 +44,6 @@ MAY_LACK_RECORDS = "may-lack-records"
 
 FORMAT_VERSION = 0
 
-# The name and number of a partition, as in Kafka's checkpoint files and in the names of directories.
-TopicPartition = tuple[str, int]
 # The topic id and number of a partition. A topic that is created again has a new id.
 TopicIdPartition = tuple[bytes, int]
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Mapping
 from contextlib import closing
 from typing import TypeVar
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import Skipped
 from millstream.broker.metadata import MetadataImage, Mirror, MirrorState
 from millstream.broker.mirrors.late_records import LateRecords
@@ -23,7 +23,7 @@ from millstream.broker.mirrors.sync import on_both
 from millstream.broker.mirrors.verify import Report, Verifier
 from millstream.broker.services import Services
 from millstream.broker.services.own_client import own_client
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 T = TypeVar("T")
 

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
 from millstream.broker.client.offsets import LATEST, FoundOffset, list_offsets
 from millstream.broker.metadata import MetadataImage, MirrorState
 from millstream.broker.mirrors.link import Link, require_same_cluster
 from millstream.broker.mirrors.source import ask_once, read_metadata
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume, fetch_batch, fetch_once
@@ -33,7 +33,7 @@ from millstream.broker.mirrors.outgoing_records import batches_of
 from millstream.broker.mirrors.outgoing_topics import BATCH_LIMIT, partition_counts, prepare_topic
 from millstream.broker.mirrors.remarks import name_first
 from millstream.broker.mirrors.settings import MirrorSettings
-from millstream.protocol import ErrorCode
+from millstream.protocol import ErrorCode, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import BatchHeader, Record
 

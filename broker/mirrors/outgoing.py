@@ -24,7 +24,7 @@ import threading
 import time
 from contextlib import suppress
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, Skipped, TopicStatus
@@ -42,7 +42,7 @@ from millstream.broker.mirrors.sync_schemas import send_schemas
 from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.services import Services
 from millstream.broker.services.own_client import own_client
-from millstream.protocol import KafkaError, ProtocolError
+from millstream.protocol import KafkaError, ProtocolError, TopicPartition
 
 logger = logging.getLogger(__name__)
 

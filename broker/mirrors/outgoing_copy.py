@@ -11,7 +11,7 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
@@ -33,7 +33,7 @@ from millstream.broker.mirrors.remarks import Skip, skipped_by
 from millstream.broker.mirrors.setting_rules import POLICY, Configs
 from millstream.broker.mirrors.settings import PREFIX, MirrorSettings
 from millstream.broker.mirrors.sync_schemas import send_schemas
-from millstream.protocol import KafkaError
+from millstream.protocol import KafkaError, TopicPartition
 
 # The table is written in batches of up to 64 KB, whatever the default of the target.
 TABLE_CONFIGS = {"cleanup.policy": "compact", "max.message.bytes": "1048588"}

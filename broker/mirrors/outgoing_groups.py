@@ -13,7 +13,7 @@ from contextlib import closing
 from functools import partial
 from itertools import islice, zip_longest
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import Skipped
@@ -27,7 +27,7 @@ from millstream.broker.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.services import Services
 from millstream.broker.services.own_client import own_client
-from millstream.protocol import ErrorCode, KafkaError, ProtocolError
+from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicPartition
 
 logger = logging.getLogger(__name__)
 

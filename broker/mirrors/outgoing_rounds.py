@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import NoReturn
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
 from millstream.broker.client.mirrors import TABLE_TOPIC
@@ -47,7 +47,7 @@ from millstream.broker.mirrors.outgoing_records import (
 from millstream.broker.mirrors.outgoing_topics import has_batch
 from millstream.broker.mirrors.portions import GOAL_S, Portion
 from millstream.broker.mirrors.settings import MirrorSettings
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import Record
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import fetch_batch
@@ -20,7 +20,7 @@ from millstream.broker.metadata import MetadataImage, MirrorState, TopicImage, i
 from millstream.broker.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.mirrors.setting_rules import Configs, Difference, copy_settings, deletes_more, is_own
 from millstream.broker.mirrors.settings import MirrorSettings
-from millstream.protocol import ApiKey, ErrorCode, KafkaError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.records import read_batch_header

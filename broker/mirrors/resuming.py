@@ -15,7 +15,7 @@ import time
 from collections.abc import Collection, Sequence
 from functools import partial
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
@@ -26,6 +26,7 @@ from millstream.broker.mirrors.remarks import name_first
 from millstream.broker.mirrors.run import MirrorRun, is_another
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.broker.mirrors.sync import on_both
+from millstream.protocol import TopicPartition
 
 logger = logging.getLogger(__name__)
 

@@ -12,8 +12,9 @@ from itertools import pairwise
 from statistics import median_low
 from typing import NamedTuple
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.offsets import list_offsets
+from millstream.protocol import TopicPartition
 
 # The times that are asked for: a second apart at first, and then by a quarter of their age.
 STEP_S = 1.0

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from functools import partial
 
-from millstream.broker.client.client import TopicPartition
 from millstream.broker.metadata import MirrorEventKind
 from millstream.broker.mirrors.group_offsets import GroupCopier
 from millstream.broker.mirrors.group_settings import copy_group_settings
 from millstream.broker.mirrors.run import MirrorRun
 from millstream.broker.mirrors.sync import on_both
+from millstream.protocol import TopicPartition
 
 
 async def sync_group_offsets(run: MirrorRun) -> None:

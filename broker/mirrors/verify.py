@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from millstream.broker.client.client import Client, TopicPartition
+from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies, has_same_content
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
@@ -39,7 +39,7 @@ from millstream.broker.mirrors.schemas import Registry, missing_schemas
 from millstream.broker.mirrors.setting_rules import EXCLUDED, POLICY, Configs, differences
 from millstream.broker.mirrors.settings import MirrorSettings
 from millstream.broker.mirrors.verify_records import Cleanup, Comparison, Side, Stretch, sampled, stretches_of
-from millstream.protocol import ApiKey, ErrorCode, KafkaError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 
 RECORDS = "records"
 # The offsets of each stretch of a sample.

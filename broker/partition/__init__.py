@@ -12,7 +12,7 @@ from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.mirrored_records import MirroredRecords, UnsyncedRange
-from millstream.broker.partition.partition import ALL_REPLICAS, Partition
+from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.reading import (
     IsolationLevel,
 )
@@ -23,7 +23,6 @@ from millstream.broker.partition.truncation import require_accepted, restart_at,
 from millstream.broker.partition.truncation_queue import TruncationQueue, truncate_now
 
 __all__ = [
-    "ALL_REPLICAS",
     "HIGH_WATERMARKS",
     "FollowerRole",
     "HighWatermarkCheckpoint",

@@ -35,6 +35,7 @@ from millstream.broker.partition.reading import IsolationLevel, PartitionRead, W
 from millstream.broker.partition.writing import RecordWriter, WriterHost
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import BatchTooLarge
 from millstream.wal import StorageError
 
@@ -42,8 +43,6 @@ logger = logging.getLogger(__name__)
 
 # The leader epoch of requests that do not have one (KIP-320): old versions, and clients that do not check it.
 NO_LEADER_EPOCH = -1
-# The value of `acks` for acks=all.
-ALL_REPLICAS = -1
 
 
 class Partition:
@@ -187,7 +186,7 @@ class Partition:
 
         Returns the base offset, or NOT_PLAIN without side effects if the caller must use `append`. Hot path."""
         role = self.leading
-        if role is None or self._refuses_clients or self._failure or (role.under_min_isr and acks == ALL_REPLICAS):
+        if role is None or self._refuses_clients or self._failure or (role.under_min_isr and acks == ACKS_ALL):
             return NOT_PLAIN
         base_offset = self.log.appender.append_plain(data, start, end, role.leader_epoch, now_ms)
         if not self._write_scheduled and base_offset >= 0:
@@ -200,7 +199,7 @@ class Partition:
         *,
         now_ms: int,
         origin: AppendOrigin = AppendOrigin.CLIENT,
-        required_acks: int = ALL_REPLICAS,
+        required_acks: int = ACKS_ALL,
         validated: Validated | None = None,
     ) -> AppendResult:
         """Append as the leader: validate the records, unless they are `validated`, and assign offsets.
@@ -236,7 +235,7 @@ class Partition:
             raise self._client_refusal()
         if self._failure:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, self._failure)
-        if role.under_min_isr and required_acks == ALL_REPLICAS:
+        if role.under_min_isr and required_acks == ACKS_ALL:
             count, machine_count = len(role.isr), self._host.machine_count(role.isr)
             shared = "" if machine_count == count else f" (counted as {machine_count}, because some share a machine)"
             raise KafkaError(

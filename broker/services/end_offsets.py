@@ -10,6 +10,7 @@ from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import PartitionTable
 from millstream.broker.services import Services
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import (
     ListOffsetsPartition,
     ListOffsetsRequest,
@@ -28,7 +29,6 @@ PARTITIONS_PER_REQUEST = 1_000
 # How long to wait for another broker. A scrape of the metrics usually has to end within 10 s.
 TIMEOUT_MS = 2_000
 
-TopicPartition = tuple[str, int]
 Connect = Callable[[int, str], PeerConnection]
 
 

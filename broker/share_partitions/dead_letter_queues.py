@@ -19,6 +19,7 @@ from millstream.broker.partition import LargeBatches, PartitionTable
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import (
+    ACKS_ALL,
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
@@ -35,7 +36,6 @@ WRITE_TIMEOUT_MS = 30_000
 RESPONSE_MARGIN_MS = 5_000
 # Later versions identify topics by id.
 PRODUCE_VERSION = 12
-ACKS_ALL = -1
 # Share partitions that write dead letters at the same time. The others wait.
 WRITES_AT_ONCE = 50
 _TRANSIENT = frozenset(

@@ -34,6 +34,9 @@ from millstream.protocol.schema import (
     field,
 )
 
+# The value of `acks` with which a producer waits for all in-sync replicas.
+ACKS_ALL = -1
+
 
 class ProduceRequest(Request, api=ApiKey.PRODUCE, versions=(0, 13), flexible_since=9):
     transactional_id: NullableString = field(since=3, default=None)

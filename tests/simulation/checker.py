@@ -15,6 +15,7 @@ from millstream.broker.log import ActiveProducer
 from millstream.broker.metadata import CONSUMER_OFFSETS, EMPTY_IMAGE, TRANSACTION_STATE
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.transactions.records import decode_record
+from millstream.protocol import TopicPartition
 from simulation import (
     invariants_of_files,
     invariants_of_groups_and_metadata,
@@ -24,7 +25,7 @@ from simulation import (
     invariants_of_users,
 )
 from simulation.clients.consumer import visible_records
-from simulation.history import History, TopicPartition
+from simulation.history import History
 from simulation.run_result import Read, RunResult
 from simulation.simulated_broker import stored_records
 from simulation.watchers import (

@@ -36,6 +36,7 @@ from millstream.broker.share_partitions.record_locks import Change
 from millstream.broker.share_partitions.share_partition import SharePartition
 from millstream.broker.transactions import V2, Transaction, TransactionVerifier, Unverified, markers, transaction
 from millstream.broker.transactions.shard import PreparedTransaction, TransactionDecision, TransactionShard
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import EpochEndOffset
 from millstream.protocol.messages.transactions import WritableTxnMarker
@@ -46,7 +47,6 @@ from simulation import invariants_of_share_groups as share_groups
 from simulation import invariants_of_transactions as transactions
 from simulation import invariants_of_users as users
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
-from simulation.history import TopicPartition
 from simulation.run_result import RunResult
 from simulation.scenario import StartClients
 from simulation.share_groups import SHARE_SETTINGS, start_share_members

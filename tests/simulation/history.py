@@ -15,9 +15,9 @@ from enum import Enum
 from math import inf
 from typing import NamedTuple
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 
-TopicPartition = tuple[str, int]
 """Topic and partition. If a topic is created again, its name includes the id: see `partition_with_topic_id`."""
 
 

@@ -5,7 +5,8 @@ The name of each function is the rule. It returns a description of the first vio
 
 from __future__ import annotations
 
-from simulation.history import Commit, CommittedRead, Outcome, Ownership, TopicChange, TopicPartition
+from millstream.protocol import TopicPartition
+from simulation.history import Commit, CommittedRead, Outcome, Ownership, TopicChange
 from simulation.run_result import RunResult, name_of
 
 # A faster response means that the request was forwarded once, because reconnecting takes longer.

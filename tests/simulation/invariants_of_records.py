@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from simulation.history import Outcome, TopicPartition
+from millstream.protocol import TopicPartition
+from simulation.history import Outcome
 from simulation.run_result import LogRecord, RunResult, name_of, short
 
 # --- producers and replicas ---

@@ -6,7 +6,8 @@ rejected: both finish a record. That every record is finished in the end is not 
 
 from __future__ import annotations
 
-from simulation.history import Outcome, SharedRecord, TopicPartition
+from millstream.protocol import TopicPartition
+from simulation.history import Outcome, SharedRecord
 from simulation.run_result import RunResult, short
 
 # How long the members in a scenario have a record.

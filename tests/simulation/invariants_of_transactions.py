@@ -11,16 +11,9 @@ from enum import Enum
 
 from millstream.broker.transactions import TransactionState
 from millstream.broker.transactions.records import decode_record
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
-from simulation.history import (
-    Moment,
-    Outcome,
-    ProducerFailure,
-    ProducerPair,
-    ProducerStart,
-    TopicPartition,
-    Transaction,
-)
+from simulation.history import Moment, Outcome, ProducerFailure, ProducerPair, ProducerStart, Transaction
 from simulation.run_result import LogRecord, RunResult, name_of, short
 
 TRANSACTION_STATE = "__transaction_state"

@@ -14,10 +14,11 @@ from millstream.broker.controller.mirrors import Change, SetMirror, SetTopicStat
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage, MirrorState, MirrorTopic
 from millstream.broker.mirrors.mirrors import Mirrors
 from millstream.broker.node.node import Node
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.fetch import FetchRequest
 from simulation.clients import Client, ClientContext, Consumer, IdempotentProducer, ReplicaMover
-from simulation.history import History, TopicPartition
+from simulation.history import History
 from simulation.simulated_source import CLUSTER_ID, SimulatedSource, use_simulated_sources
 from simulation.workload import RunningClients
 

@@ -8,7 +8,8 @@ from typing import NamedTuple, Protocol
 
 from millstream.broker.log import ActiveProducer
 from millstream.broker.transactions import Transaction as CoordinatedTransaction
-from simulation.history import Fetch, History, Outcome, SeenRecord, Send, TopicPartition
+from millstream.protocol import TopicPartition
+from simulation.history import Fetch, History, Outcome, SeenRecord, Send
 
 
 class LogRecord(Protocol):

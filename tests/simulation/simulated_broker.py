@@ -18,10 +18,10 @@ from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.platform import Platform
 from millstream.broker.services.calls import LazyHandler
 from millstream.broker.transactions import Transaction
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import iterate_batches, read_records
 from millstream.wal import CorruptionError, StorageError
-from simulation.history import TopicPartition
 from simulation.process import Process, SimulatedMachine
 from simulation.process_loop import SimulatedWorker
 from simulation.run_result import RefusedStart

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from support.processes.broker_process import BrokerProcess, StartBroker
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from simulation.clients import (
     Client,
@@ -24,7 +25,7 @@ from simulation.clients import (
     TopicClient,
     admin_create_topic,
 )
-from simulation.history import History, Outcome, TopicPartition
+from simulation.history import History, Outcome
 
 BATCHES = 30
 

@@ -6,8 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
+from millstream.protocol import TopicPartition
 from simulation import invariants_of_groups_and_metadata as invariants
-from simulation.history import Commit, CommittedRead, Fetch, History, LeaderView, Outcome, Ownership, TopicPartition
+from simulation.history import Commit, CommittedRead, Fetch, History, LeaderView, Outcome, Ownership
 from simulation.run_result import RunResult
 
 PARTITION: TopicPartition = ("orders", 0)

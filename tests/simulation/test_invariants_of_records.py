@@ -7,9 +7,10 @@ from dataclasses import dataclass, replace
 
 import pytest
 
+from millstream.protocol import TopicPartition
 from simulation import invariants_of_records as invariants
 from simulation.checker import check
-from simulation.history import Fetch, History, Loss, Outcome, SeenRecord, TopicPartition
+from simulation.history import Fetch, History, Loss, Outcome, SeenRecord
 from simulation.run_result import RunResult
 from simulation.watchers import InvariantViolation
 

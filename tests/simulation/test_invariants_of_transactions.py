@@ -10,6 +10,7 @@ import pytest
 from millstream.broker.transactions import Transaction as CoordinatedTransaction
 from millstream.broker.transactions import TransactionState
 from millstream.broker.transactions.records import TransactionRecord, encode_record
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from simulation import invariants_of_transactions as invariants
 from simulation.history import (
@@ -20,7 +21,6 @@ from simulation.history import (
     ProducerPair,
     ProducerStart,
     SeenRecord,
-    TopicPartition,
     Transaction,
 )
 from simulation.invariants_of_records import in_sync_replicas_are_identical

@@ -5,8 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import TYPE_CHECKING
 
+from millstream.protocol import TopicPartition
 from simulation.clients import Client, ClientContext, Consumer, IdempotentProducer, ReplicaMover
-from simulation.history import History, TopicPartition
+from simulation.history import History
 from simulation.workload import RunningClients
 
 if TYPE_CHECKING:

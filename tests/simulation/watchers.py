@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-from simulation.history import TopicPartition
+from millstream.protocol import TopicPartition
 from simulation.run_result import name_of
 
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from simulation.clients import (
     Client,
@@ -27,7 +28,7 @@ from simulation.clients import (
     TopicRecreator,
     admin_create_topic,
 )
-from simulation.history import History, TopicPartition
+from simulation.history import History
 
 if TYPE_CHECKING:
     from simulation.cluster import SimulatedCluster

@@ -20,7 +20,8 @@ from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect, TopicPartition
+from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,

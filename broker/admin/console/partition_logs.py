@@ -17,14 +17,8 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection
 from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import (
-    LATEST,
-    PARTITIONS_PER_REQUEST,
-    TIMEOUT_MS,
-    Connect,
-    TopicPartition,
-    list_offsets,
-)
+from millstream.broker.services.end_offsets import LATEST, PARTITIONS_PER_REQUEST, TIMEOUT_MS, Connect, list_offsets
+from millstream.protocol import TopicPartition
 from millstream.protocol.messages.replicas import (
     DescribableLogDirTopic,
     DescribeLogDirsRequest,

@@ -22,6 +22,7 @@ from millstream.protocol.messages.list_offsets import (
     ListOffsetsTopic,
 )
 from millstream.protocol.messages.produce import (
+    ACKS_ALL,
     PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
@@ -41,7 +42,6 @@ DELETE_RECORDS_VERSION = 2
 FETCH_VERSION = 12
 # The last version that identifies topics by name.
 PRODUCE_VERSION = 12
-ACKS_ALL = -1
 FETCH_BYTES = 256 * 1024
 TIMEOUT_MS = 5_000
 

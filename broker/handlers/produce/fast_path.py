@@ -15,14 +15,14 @@ from collections.abc import Mapping
 from millstream.broker.handlers.produce import TOPIC_ID_MIN_VERSION, add_leader_hints
 from millstream.broker.handlers.produce.pending import LOOP_MS_MAX, NO_PROMISE, PendingProduce
 from millstream.broker.network import Connection, Encoder, PendingResponse
-from millstream.broker.partition import ALL_REPLICAS, Partition, Promise
+from millstream.broker.partition import Partition, Promise
 from millstream.broker.request import Deferred, Session
 from millstream.broker.security import Authorizer
 from millstream.broker.services import Services
 from millstream.broker.services.locating import find_by_id, find_by_name
 from millstream.protocol import decode
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.messages.produce import PartitionProduceResponse, ProduceResponse
+from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.produce_bytes import PartitionSpan, read_produce
 from millstream.protocol.produce_responses import AppendedNumbers, produce_response
 
@@ -70,7 +70,7 @@ class FastProduce(PendingProduce):
                         role = partition.leading
                         assert role is not None, "only a leader appends"
                         numbers += (index, offset, -1, partition.log.log_start_offset)
-                        if acks == ALL_REPLICAS and role.followers:
+                        if acks == ACKS_ALL and role.followers:
                             self.wait_for_replicas(partition, partition.log.log_end_offset)
                         else:
                             promises.append(role.promise)
@@ -176,7 +176,7 @@ def begin(
     if spans is None:
         return None
     acks, timeout_ms, topics = spans
-    if acks not in (1, ALL_REPLICAS):
+    if acks not in (1, ACKS_ALL):
         return None
     authorizer = services.authorizer
     if authorizer is not None:

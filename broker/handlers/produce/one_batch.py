@@ -11,11 +11,12 @@ from millstream.broker.handlers.produce import fast_path
 from millstream.broker.handlers.produce.fast_path import FLEXIBLE_MIN_VERSION, PIPELINED, FastProduce
 from millstream.broker.handlers.produce.pending import NO_PROMISE
 from millstream.broker.network import Connection, Encoder, PendingResponse
-from millstream.broker.partition import ALL_REPLICAS, Promise
+from millstream.broker.partition import Promise
 from millstream.broker.request import Session
 from millstream.broker.security import Authorizer
 from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.produce_bytes import read_one_batch
 from millstream.protocol.produce_responses import one_batch_response
 
@@ -44,7 +45,7 @@ def begin(
         if (
             partitions is not None
             and (partition := partitions.get(index)) is not None
-            and (acks == 1 or acks == ALL_REPLICAS)
+            and (acks == 1 or acks == ACKS_ALL)
             and (services.authorizer is None or _is_known_writer(services.authorizer, connection.session, topic))
             and (offset := partition.append_plain(data, start, records_end, services.clock.now_ms(), acks)) >= 0
         ):
@@ -58,7 +59,7 @@ def begin(
                 (services, encode, correlation_id, version, acks, timeout_ms),
             )
             connection.add_pending(pending)
-            if role.followers and acks == ALL_REPLICAS:
+            if role.followers and acks == ACKS_ALL:
                 partition.when_committed(log.log_end_offset, pending.replicated, timeout_ms=timeout_ms)
             else:
                 table.when_durable(pending.durable)

@@ -15,10 +15,10 @@ from __future__ import annotations
 from functools import partial
 
 from millstream.broker.log import AppendResult, InvalidRecords
-from millstream.broker.partition import ALL_REPLICAS, Partition, Promise
+from millstream.broker.partition import Partition, Promise
 from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.produce import BatchIndexAndErrorMessage, PartitionProduceResponse
+from millstream.protocol.messages.produce import ACKS_ALL, BatchIndexAndErrorMessage, PartitionProduceResponse
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchTooLarge, Compression, is_legacy
 
 RECORD_BATCHES_MIN_VERSION = 3
@@ -98,7 +98,7 @@ class PendingProduce:
             else:
                 role = partition.leading
                 assert role is not None, "only a leader appends"
-                if self.acks == ALL_REPLICAS and role.followers:
+                if self.acks == ACKS_ALL and role.followers:
                     self.wait_for_replicas(partition, result.last_offset + 1)
                 else:
                     self.promises.append(role.promise)
@@ -118,7 +118,7 @@ class PendingProduce:
             fill_in(self.response_at(place), outcome)
             role = partition.leading
             assert role is not None, "only a leader appends"
-            if self.acks == ALL_REPLICAS and role.followers:
+            if self.acks == ACKS_ALL and role.followers:
                 self._when_replicated(place, partition, outcome.last_offset + 1)
             else:
                 self.services.partitions.when_durable(partial(self._durable_later, place, role.promise))
@@ -166,7 +166,7 @@ class PendingProduce:
         error = promise.error
         if error is not ErrorCode.NONE:
             self.refuse(place, KafkaError(error))
-        elif self.acks == ALL_REPLICAS and promise.role is not None:
+        elif self.acks == ACKS_ALL and promise.role is not None:
             # The in-sync set has changed since the append, so other replicas may need the records, too.
             self.outstanding += 1
             deadline_ms = self.services.clock.monotonic_ms() + self.timeout_ms

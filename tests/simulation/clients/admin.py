@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.replicas import (
     AlterPartitionReassignmentsRequest,
@@ -24,7 +25,7 @@ from millstream.protocol.messages.topics import (
 )
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Address, Connection, Disconnected, NeverSent
-from simulation.history import Outcome, TopicPartition
+from simulation.history import Outcome
 
 # Types of elections.
 PREFERRED, UNCLEAN = 0, 1

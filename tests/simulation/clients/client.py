@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from enum import IntEnum
 from random import Random
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from simulation.clients.connection import Address, Connection, Disconnected, NeverSent
-from simulation.history import History, LeaderView, TopicPartition
+from simulation.history import History, LeaderView
 
 METADATA_VERSION = 12
 FIND_COORDINATOR_VERSION = 4

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
@@ -27,16 +28,7 @@ from millstream.protocol.records import Record, build_batch
 from simulation.clients.client import REQUEST_TIMEOUT_S, ClientContext, CoordinatorType
 from simulation.clients.connection import Disconnected, NeverSent
 from simulation.clients.producer import TIMESTAMP_MS, Producer
-from simulation.history import (
-    Moment,
-    Outcome,
-    ProducerFailure,
-    ProducerPair,
-    ProducerStart,
-    Send,
-    TopicPartition,
-    Transaction,
-)
+from simulation.history import Moment, Outcome, ProducerFailure, ProducerPair, ProducerStart, Send, Transaction
 
 INIT_PRODUCER_ID_VERSION = 4
 ADD_PARTITIONS_VERSION = 3

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.consumer_groups import (
     ConsumerGroupHeartbeatRequest,
@@ -11,7 +12,7 @@ from millstream.protocol.messages.consumer_groups import (
 from simulation.clients.client import REQUEST_TIMEOUT_S, ClientContext
 from simulation.clients.connection import Disconnected
 from simulation.clients.offsets import GroupClient
-from simulation.history import Moment, Ownership, TopicPartition
+from simulation.history import Moment, Ownership
 
 HEARTBEAT_VERSION = 1
 JOIN_EPOCH, LEAVE_EPOCH = 0, -1

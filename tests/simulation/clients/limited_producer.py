@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.messages.quotas import (
@@ -17,7 +18,7 @@ from millstream.protocol.records import Record, build_batch
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Disconnected, NeverSent
 from simulation.clients.producer import TIMESTAMP_MS
-from simulation.history import LimitedWrite, Outcome, TopicPartition
+from simulation.history import LimitedWrite, Outcome
 
 PADDING = b"." * 500
 PAUSE_S = 0.05

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
@@ -13,7 +14,7 @@ from millstream.protocol.messages.committed_offsets import (
 )
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext, CoordinatorType
 from simulation.clients.connection import Connection, Disconnected, NeverSent
-from simulation.history import CommittedRead, Outcome, TopicPartition
+from simulation.history import CommittedRead, Outcome
 
 OFFSET_COMMIT_VERSION = 8
 OFFSET_FETCH_VERSION = 8

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import (
     PartitionProduceData,
@@ -17,7 +18,7 @@ from millstream.protocol.messages.transactions import InitProducerIdRequest
 from millstream.protocol.records import Compression, Header, Record, build_batch
 from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Disconnected, NeverSent, Pending
-from simulation.history import Outcome, Send, TopicPartition
+from simulation.history import Outcome, Send
 
 # Kafka's limit for idempotent producers, because the broker remembers five batches.
 IN_FLIGHT_MAX = 5

@@ -15,6 +15,7 @@ from millstream.broker.security import (
 )
 from millstream.broker.security.client import login_with
 from millstream.broker.security.scram import ITERATIONS_MIN, salt_password
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.acls import AclCreation, CreateAclsRequest, DeleteAclsFilter, DeleteAclsRequest
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -28,7 +29,7 @@ from simulation.clients.client import REQUEST_TIMEOUT_S, Client, ClientContext
 from simulation.clients.connection import Connection, Disconnected, NeverSent
 from simulation.clients.operators import Operate
 from simulation.clients.producer import TIMESTAMP_MS
-from simulation.history import Outcome, TopicPartition, UserWrite
+from simulation.history import Outcome, UserWrite
 
 MECHANISM = "SCRAM-SHA-256"
 PASSWORD = "secret"
