@@ -26,6 +26,7 @@ from contextlib import suppress
 from confluent_kafka import KafkaException, TopicPartition
 from support.mirrors import QUICK, Mirrored, connected, end_offsets, stored_batches
 from support.processes.confluent import consumer, producer, read_partition
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.mirrors import CreateMirror, Outcome, send_command
@@ -197,13 +198,6 @@ def committed_values(bootstrap: str, topic: str) -> dict[int, list[bytes]]:
 
 def newest_values(bootstrap: str, topic: str, partition: int) -> dict[bytes, tuple[int, bytes]]:
     return {record.key(): (record.offset(), record.value()) for record in read_partition(bootstrap, topic, partition)}
-
-
-def wait_until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.5)  # the mirror works in other processes
 
 
 def soak(source: millstream.Cluster, target: millstream.Cluster, options: argparse.Namespace) -> None:

@@ -2,7 +2,6 @@
 
 import json
 import re
-import time
 import urllib.error
 import urllib.request
 from threading import Event, Thread
@@ -12,6 +11,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 
@@ -40,14 +40,6 @@ def check(cluster, node, path):
     except urllib.error.HTTPError as error:
         assert error.code == 503
         return json.loads(error.read())["reason"]
-
-
-def wait_until(holds):
-    deadline = time.monotonic() + TIMEOUT_S
-    while not (found := holds()):
-        assert time.monotonic() < deadline
-        time.sleep(POLL_S)  # polls other processes
-    return found
 
 
 def health(cluster, capfd):

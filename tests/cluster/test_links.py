@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from support.faults.cluster_scenario import PROGRESS_TIMEOUT_S, create_topic, loaded
+from support.faults.cluster_scenario import create_topic, loaded
 from support.faults.wire import PRODUCE_VERSION, Wire, produce_request
 from support.log.batches import batch, records_of
 from support.processes.cluster_process import IMPATIENT
 from support.processes.proxied_cluster import ProxiedCluster
+from support.waiting import wait_until
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -35,13 +36,6 @@ def leader_of(cluster: ProxiedCluster, topic: str, *, asked: int) -> tuple[int, 
         partitions = wire.call(request, 9).topics[0].partitions
     [partition] = [each for each in partitions if each.partition_index == 0]
     return partition.leader_id, set(partition.isr_nodes)
-
-
-def wait_until(holds: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + PROGRESS_TIMEOUT_S
-    while not holds():
-        assert time.monotonic() < deadline, f"timeout: {what}"
-        time.sleep(POLL_S)  # polls other processes
 
 
 def produce(cluster: ProxiedCluster, node_id: int, value: bytes, *, acks: int, timeout_ms: int = 5000) -> ErrorCode:

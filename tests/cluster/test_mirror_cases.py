@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, TopicPartition
-from support.mirrors import Mirrored, connected, stored_batches, until
+from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
 from support.processes.confluent import consumer, create_topic, deliver, delivery_error, producer, take
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Client
@@ -272,7 +273,7 @@ def test_offsets_are_copied_although_one_partition_of_the_copy_has_no_leader(sou
             parse_settings({"bootstrap.servers": source.bootstrap}), lambda *what: skipped.append(what), {"orders"}
         )
         with connected(target.bootstrap) as here:
-            until(lambda: leaders(here)[0] < 0)
+            wait_until(lambda: leaders(here)[0] < 0)
             copier.copy_groups(there, here)
             assert committed_offsets(here, "readers") == dict.fromkeys(partitions[1:], 1)
         assert skipped == [

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Consumer
-from support.mirrors import NAME, Mirrored, end_offsets, stored_batches, until
+from support.mirrors import NAME, Mirrored, end_offsets, stored_batches
 from support.processes.confluent import consumer, create_topic, deliver, delivery_error, producer, take
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.cli.app import run
@@ -174,7 +175,7 @@ def test_metrics_have_the_lag_of_each_copy(target: millstream.Cluster, mirrored:
         with urllib.request.urlopen(f"{address}/metrics") as response:
             return expected <= set(response.read().decode().splitlines())
 
-    until(has_both)
+    wait_until(has_both)
 
 
 def _reader(bootstrap: str) -> Consumer:

@@ -7,10 +7,9 @@ import signal
 import socket
 import sys
 import threading
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import count
@@ -23,6 +22,7 @@ from support.faults.wire import Wire
 from support.processes import confluent
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports, free_run_of_ports
+from support.waiting import wait_until
 
 from millstream.broker.platform.cores import usable_cores
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
@@ -62,11 +62,6 @@ class Service(BrokerProcess):
     def leaders(self) -> set[int]:
         found = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0}).list_topics(TOPIC, timeout=TIMEOUT_S)
         return {partition.leader for partition in found.topics[TOPIC].partitions.values()}
-
-
-def wait_until(is_done: Callable[[], bool]) -> None:
-    while not is_done():  # the test's timeout ends it
-        time.sleep(POLL_S)  # polls other processes
 
 
 @contextmanager

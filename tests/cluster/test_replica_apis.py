@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,6 +15,7 @@ from support.faults.wire import Wire, produce_request
 from support.log.batches import batch, records_of
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import deliver, producer
+from support.waiting import wait_until
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -50,13 +51,6 @@ def leader_and_isr(cluster: ClusterProcess, topic: str) -> tuple[int, set[int]]:
     client = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     partition = client.list_topics(topic, timeout=PROGRESS_TIMEOUT_S).topics[topic].partitions[0]
     return partition.leader, set(partition.isrs)
-
-
-def wait_until(holds: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + PROGRESS_TIMEOUT_S
-    while not holds():
-        assert time.monotonic() < deadline, f"timeout: {what}"
-        time.sleep(0.05)  # polls other processes
 
 
 def produce(wire: Wire, topic: str, value: bytes, *, acks: int = -1, version: int = 12) -> ProduceResponse:

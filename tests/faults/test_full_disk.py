@@ -21,9 +21,9 @@ from support.faults.refusals import refused_start
 from support.faults.small_disk import SmallDisk, mounted
 from support.faults.wire import Wire
 from support.log.batches import batch, records_of
-from support.processes.backups import wait_for
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, take
+from support.waiting import wait_until
 
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.protocol.errors import ErrorCode
@@ -307,7 +307,7 @@ def test_topic_is_read_and_deleted_on_a_full_disk_and_writes_continue(
 
         with Wire(broker.bootstrap) as producer.wire:
             assert delete_topic(producer.wire, "large") is ErrorCode.NONE
-            wait_for(lambda: not list((disk.path / "data").glob("large-*")))
+            wait_until(lambda: not list((disk.path / "data").glob("large-*")))
             assert producer.send(0) is ErrorCode.NONE
             producer.check(producer.wire)
 

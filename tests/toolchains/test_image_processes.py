@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import time
 import urllib.request
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from itertools import count
 
@@ -14,6 +13,7 @@ from confluent_kafka.admin import AdminClient
 from support.processes import confluent
 from support.processes.ports import free_ports, free_run_of_ports
 from support.toolchains.docker_image import docker, free_threaded_image, millstream_image
+from support.waiting import wait_until
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 
@@ -24,11 +24,6 @@ TIMEOUT_S = 30
 POLL_S = 0.1
 # Prints the process of a node. The pattern does not match itself.
 FIND_NODE = "for each in /proc/[0-9]*; do if grep -qs '[(]node {})' $each/cmdline; then echo ${{each#/proc/}}; fi; done"
-
-
-def wait_until(is_done: Callable[[], bool]) -> None:
-    while not is_done():  # the test's timeout ends it
-        time.sleep(POLL_S)  # polls another program
 
 
 class Container:

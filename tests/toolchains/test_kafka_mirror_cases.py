@@ -8,12 +8,13 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.mirrors import Mirrored, connected, stored_batches, until
+from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
 from support.processes.ports import free_ports
 from support.toolchains.old_kafka import release
 from support.toolchains.plain_kafka import PlainKafka
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.cli.app import run
@@ -65,7 +66,7 @@ def test_compaction_leaves_the_same_holes(mirrored: Mirrored) -> None:
         deliver(producer(mirrored.source), "compacted", [{"key": b"next", "value": b"begins a segment"}])
         return len(values(mirrored.source, "compacted")) < 20
 
-    until(is_compacted)
+    wait_until(is_compacted)
     mirrored.copy("compacted")
     offsets = [offset for offset, _ in values(mirrored.target, "compacted")]
     assert len(offsets) < offsets[-1] - offsets[0]
@@ -86,7 +87,7 @@ def test_expired_records_are_counted(mirrored: Mirrored) -> None:
     mirrored.wait_until_copied("expired")
     assert mirrored.wait_for_events("expired") == [("expired", 10, 25)]
     assert mirrored.partitions("expired")[0].lost_records == 15
-    until(lambda: values(mirrored.target, "expired") == values(mirrored.source, "expired"))
+    wait_until(lambda: values(mirrored.target, "expired") == values(mirrored.source, "expired"))
 
 
 def test_copy_is_kept_when_its_topic_is_created_again(mirrored: Mirrored) -> None:
@@ -117,10 +118,10 @@ def test_both_clusters_copy_topics_of_each_other(mirrored: Mirrored) -> None:
     mirrored.wait_until_copied("both", prefix="kafka.")
     mirrored.wait(lambda found: "here.both" in {each.name for each in found.skipped}, "the copy at the source")
     for bootstrap, copy in ((here, "kafka.both"), (there, "here.both")):
-        until(lambda bootstrap=bootstrap, copy=copy: len(values(bootstrap, copy)) == 10)
+        wait_until(lambda bootstrap=bootstrap, copy=copy: len(values(bootstrap, copy)) == 10)
         with connected(bootstrap) as client:
             wanted = {("both", 0): 4, (copy, 0): 4}
-            until(lambda client=client, wanted=wanted: committed_offsets(client, "readers") == wanted)
+            wait_until(lambda client=client, wanted=wanted: committed_offsets(client, "readers") == wanted)
         topics = consumer(bootstrap).list_topics(timeout=TIMEOUT_S).topics
         assert {name for name in topics if "both" in name} == {"both", copy}
 
@@ -208,7 +209,7 @@ def test_compacted_copy_goes_on_when_kafka_has_rewritten_its_last_batch(tmp_path
             deliver(client, "orders", [{"key": b"%d" % key, "value": b"new"} for key in range(5)])
             return not stored_batches(kafka.bootstrap, "orders").startswith(copied)
 
-        until(is_rewritten)
+        wait_until(is_rewritten)
         exchange_disk(kafka, disk, tmp_path / "older", former=tmp_path / "newest")
         mirrored.change("resume")
         mirrored.wait_for_partitions("orders", "FAILED")

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import subprocess
-import time
 import zipfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -18,6 +17,7 @@ from support.processes.confluent import create_topic, deliver, producer, read_pa
 from support.processes.ports import free_ports
 from support.toolchains.installs import installed, need
 from support.toolchains.plain_kafka import PlainKafka
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -54,7 +54,7 @@ def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         process = subprocess.Popen(["java", "-Xmx400m", *listener, "-jar", str(jar)], stdout=log, stderr=log)
     address = f"http://127.0.0.1:{port}{PATH}"
     try:
-        until(lambda: is_ready(address))
+        wait_until(lambda: is_ready(address))
         yield address
     finally:
         process.kill()
@@ -67,13 +67,6 @@ def is_ready(address: str) -> bool:
             return True
     except OSError:
         return False
-
-
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.3)  # the registry and the mirror work in other processes
 
 
 def with_registry() -> dict[str, str]:
@@ -90,7 +83,7 @@ def test_registry_that_accepts_no_ids_is_reported(registry: str, start_broker: S
     create = ["mirrors", "create", "back", "--to", there.bootstrap, "--schema-registry", registry, *OFTEN]
     assert not run([*create, "-b", here.bootstrap])
     client = Client(Bootstrap(parse_addresses(here.bootstrap), TIMEOUT_S))
-    until(lambda: any("does not accept ids" in each.why for each in describe_mirrors(client, "back")[0].skipped))
+    wait_until(lambda: any("does not accept ids" in each.why for each in describe_mirrors(client, "back")[0].skipped))
     client.close()
 
 
@@ -109,7 +102,7 @@ def test_records_are_read_with_the_copied_schemas(registry: str, kafka: PlainKaf
 
     create = ["mirrors", "create", "main", "--from", kafka.bootstrap, "--schema-registry", registry, *OFTEN]
     assert not run([*create, "-b", target.bootstrap])
-    until(lambda: sorted(here.get_subjects()) == sorted(there.get_subjects()))
+    wait_until(lambda: sorted(here.get_subjects()) == sorted(there.get_subjects()))
     assert {subject: here.get_latest_version(subject).schema_id for subject in ids} == ids
     assert not run(["mirrors", "promote", "main", "-b", target.bootstrap])
     [record] = read_partition(target.bootstrap, "payments")

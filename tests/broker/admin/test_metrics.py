@@ -6,11 +6,12 @@ import re
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.cli.app import run
@@ -58,13 +59,6 @@ def total(cluster: millstream.Cluster, name: str, nodes: tuple[int, ...] = NODES
 def replicas(cluster: millstream.Cluster, topic: str) -> set[int]:
     metadata = AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(topic, timeout=DEADLINE_S)
     return set(metadata.topics[topic].partitions[0].replicas)
-
-
-def wait_until(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
 
 
 def test_records_bytes_and_requests_are_counted_once_in_the_cluster(cluster: millstream.Cluster) -> None:

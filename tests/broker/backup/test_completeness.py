@@ -7,10 +7,11 @@ import shutil
 
 import pytest
 from confluent_kafka.admin import AdminClient
-from support.processes.backups import as_earlier_release, once_after, wait_for
+from support.processes.backups import as_earlier_release, once_after
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.processes.ports import free_run_of_ports
+from support.waiting import wait_until
 
 from millstream.broker.backup import create_backup
 
@@ -41,7 +42,7 @@ def move(node, message, indexes, node_id):
         node.bootstrap,
     )
     former = node.data_directory / ("processes/1" if node_id == 1 else "")
-    wait_for(lambda: not any((former / f"orders-{index}").exists() for index in indexes))
+    wait_until(lambda: not any((former / f"orders-{index}").exists() for index in indexes))
 
 
 def restored_values(node, message, backup, *options):

@@ -7,11 +7,12 @@ import shutil
 
 import pytest
 from confluent_kafka import TopicPartition
-from support.processes.backups import as_earlier_release, once_after, wait_for
+from support.processes.backups import as_earlier_release, once_after
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, consumer, create_topic, deliver, producer, read_partition
 from support.processes.ports import free_run_of_ports
 from support.processes.share_consumers import ShareConsumers, configure_group
+from support.waiting import wait_until
 
 from millstream.broker.backup import create_backup
 
@@ -169,7 +170,7 @@ def test_replicas_on_both_processes_are_equal_after_the_restore(service, tmp_pat
     service.commit_all(b"after")
 
     segments = [service.node.data_directory / part / f"orders-0/{0:020}.log" for part in ("", "processes/1")]
-    wait_for(lambda: segments[0].read_bytes() == segments[1].read_bytes())
+    wait_until(lambda: segments[0].read_bytes() == segments[1].read_bytes())
     assert service.values(0) == [value for value in (b"before", b"between", b"after") for _ in NAMES]
 
 
@@ -188,9 +189,9 @@ def test_share_group_gets_new_records_at_offsets_that_it_had_finished(service, t
         configure_group(bootstrap, group, share_auto_offset_reset="earliest")
         with ShareConsumers(bootstrap, group, "orders") as members:
             members.start("member")
-            wait_for(lambda: all(members.received[value] for value in values))
+            wait_until(lambda: all(members.received[value] for value in values))
             describe = ("groups", "describe", group, "--json", "-b", bootstrap)
-            wait_for(lambda: json.loads(service.message(*describe))[0]["lag"] == 0)
+            wait_until(lambda: json.loads(service.message(*describe))[0]["lag"] == 0)
 
     receive("before")
     earlier = service.backup(tmp_path / "earlier")

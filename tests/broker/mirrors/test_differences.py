@@ -6,10 +6,11 @@ import time
 
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
-from support.mirrors import connected, until
+from support.mirrors import connected
 from support.mirrors.commands import Commands, alter, setting, values
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
@@ -88,7 +89,7 @@ def test_settings_of_brokers_are_copied_or_named(mirror, source, target):
         assert text in said
         mirror.wait_for_remark(text)
     alter(source, "topic", mirror.name, "segment.ms=3600000")
-    until(lambda: setting(target, mirror.name, "segment.ms") == "3600000")
+    wait_until(lambda: setting(target, mirror.name, "segment.ms") == "3600000")
 
 
 def test_queue_keeps_its_settings_and_does_not_repeat_finished_jobs(mirror, source, target):
@@ -139,7 +140,7 @@ def test_paused_copy_gets_the_last_offsets_when_it_is_promoted(source, target, c
     deliver(producer(source), "paused", [{"value": b"1"}, {"value": b"2"}])
     mirror = Commands("paused", target, capfd)
     mirror.create("--from", source, "--set=groups.include=paused")
-    until(lambda: len(values(target, "paused")) == 2)
+    wait_until(lambda: len(values(target, "paused")) == 2)
     assert not mirror.run("pause")[0]
     with connected(source) as there, connected(target) as here:
         commit_offsets(there, "paused", {("paused", 0): 2})

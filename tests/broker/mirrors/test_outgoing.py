@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Message, TopicPartition
-from support.mirrors import until
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.cli.app import run
@@ -78,7 +78,7 @@ def test_committed_records_arrive_as_they_were_written(here: BrokerProcess, ther
     send(topic, here, there)
 
     for partition, count in ((0, 3), (1, 60)):
-        until(lambda partition=partition, count=count: len(committed_records(there, topic, partition)) == count)
+        wait_until(lambda partition=partition, count=count: len(committed_records(there, topic, partition)) == count)
         expected = content(committed_records(here, topic, partition))
         assert content(committed_records(there, topic, partition)) == expected
 
@@ -100,7 +100,7 @@ def test_groups_go_on_at_the_same_record(here: BrokerProcess, there: BrokerProce
 
     send(topic, here, there)
 
-    until(lambda: committed_offset(there, "groups", topic) >= 0)
+    wait_until(lambda: committed_offset(there, "groups", topic) >= 0)
     reader = consumer(there.bootstrap, group_id="groups")
     reader.subscribe([topic])
     assert [record.value() for record in take(reader, 75)] == [b"%d" % number for number in range(125, 200)]
@@ -115,12 +115,12 @@ def test_nothing_is_lost_or_repeated_when_either_side_is_killed(here: BrokerProc
     batches = [[b"%d" % (first + each) for each in range(500)] for first in range(0, 2000, 500)]
     for node, values in zip((here, there, here, there), batches, strict=True):
         deliver(client, topic, [{"value": value} for value in values])
-        until(lambda first=values[0]: first in {record.value() for record in committed_records(there, topic)})
+        wait_until(lambda first=values[0]: first in {record.value() for record in committed_records(there, topic)})
         node.kill()
         node.start()
 
     expected = [value for values in batches for value in values]
-    until(lambda: len(committed_records(there, topic)) >= len(expected))
+    wait_until(lambda: len(committed_records(there, topic)) >= len(expected))
     assert [record.value() for record in committed_records(there, topic)] == expected
 
 
@@ -137,7 +137,7 @@ def test_copy_begins_when_its_first_transaction_was_aborted(here: BrokerProcess,
 
     deliver(producer(here.bootstrap), topic, [{"value": b"%d" % number} for number in range(10)])
     send(topic, here, there)
-    until(lambda: len(committed_records(there, topic)) >= 10)
+    wait_until(lambda: len(committed_records(there, topic)) >= 10)
     assert [record.value() for record in committed_records(there, topic)] == [b"%d" % number for number in range(10)]
 
 
@@ -155,15 +155,15 @@ def test_status_says_for_how_long_the_target_has_lacked_records(
         found = json.loads(capfd.readouterr().out).get("topics")
         return found[0]["partitions"][0].get("behind_ms") if found else None
 
-    until(lambda: behind_ms() == 0)
+    wait_until(lambda: behind_ms() == 0)
     there.kill()
     deliver(producer(here.bootstrap), topic, [{"value": b"2"}])
-    until(lambda: (behind_ms() or 0) > 0)
+    wait_until(lambda: (behind_ms() or 0) > 0)
     before = behind_ms()
-    until(lambda: (behind_ms() or 0) > (before or 0))
+    wait_until(lambda: (behind_ms() or 0) > (before or 0))
     there.start()
-    until(lambda: [record.value() for record in committed_records(there, topic)] == [b"1", b"2"])
-    until(lambda: behind_ms() == 0)
+    wait_until(lambda: [record.value() for record in committed_records(there, topic)] == [b"1", b"2"])
+    wait_until(lambda: behind_ms() == 0)
 
 
 def test_topic_that_was_deleted_at_the_target_is_copied_again(here: BrokerProcess, there: BrokerProcess) -> None:
@@ -171,12 +171,12 @@ def test_topic_that_was_deleted_at_the_target_is_copied_again(here: BrokerProces
     create_topic(here.bootstrap, topic)
     deliver(producer(here.bootstrap), topic, [{"value": b"%d" % number} for number in range(10)])
     send(topic, here, there)
-    until(lambda: len(committed_records(there, topic)) == 10)
+    wait_until(lambda: len(committed_records(there, topic)) == 10)
 
     assert not run(["topics", "delete", topic, "-b", there.bootstrap])
     deliver(producer(here.bootstrap), topic, [{"value": b"10"}])
 
-    until(lambda: len(committed_records(there, topic)) == 11)
+    wait_until(lambda: len(committed_records(there, topic)) == 11)
     assert [record.value() for record in committed_records(there, topic)] == [b"%d" % number for number in range(11)]
 
 
@@ -194,7 +194,7 @@ def test_topic_with_other_records_at_the_target_is_reported(
         assert not run(["mirrors", "status", topic, "--json", "-b", here.bootstrap])
         return str(json.loads(capfd.readouterr().out).get("skipped"))
 
-    until(lambda: "it has other records at the target, up to offset 1" in skipped())
+    wait_until(lambda: "it has other records at the target, up to offset 1" in skipped())
     assert len(committed_records(there, topic)) == 1
 
     deliver(producer(here.bootstrap), f"{topic}-good", [{"value": b"1"}])
@@ -203,7 +203,9 @@ def test_topic_with_other_records_at_the_target_is_reported(
         assert run(["mirrors", "sync", topic, "-b", here.bootstrap])
         return "".join(capfd.readouterr())
 
-    until(lambda: "other-0 is not copied yet" in (said := said_by_sync()) and "other records at the target" in said)
+    wait_until(
+        lambda: "other-0 is not copied yet" in (said := said_by_sync()) and "other records at the target" in said
+    )
 
 
 def test_sync_succeeds_only_when_the_newest_topic_is_copied(here: BrokerProcess, there: BrokerProcess) -> None:
@@ -211,10 +213,10 @@ def test_sync_succeeds_only_when_the_newest_topic_is_copied(here: BrokerProcess,
     create = ["mirrors", "create", "newest", "--to", there.bootstrap, "--topics", "newest.*", "-b", here.bootstrap]
     assert not run([*create, "--set", "mirror.metadata.refresh.interval.ms=3600000"])
     sync = ["mirrors", "sync", "newest", "-b", here.bootstrap]
-    until(lambda: not run(sync))
+    wait_until(lambda: not run(sync))
 
     deliver(producer(here.bootstrap), "newest-2", [{"value": b"%d" % number} for number in range(100)])
-    until(lambda: not run(sync))
+    wait_until(lambda: not run(sync))
 
     assert content(committed_records(there, "newest-2")) == content(committed_records(here, "newest-2"))
 
@@ -226,13 +228,13 @@ def test_topic_that_was_created_again_at_the_target_gets_all_records(here: Broke
     deliver(producer(here.bootstrap), topic, [{"value": b"%d" % number} for number in range(3)])
     create = ["mirrors", "create", topic, "--to", there.bootstrap, "--topics", topic, "-b", here.bootstrap]
     assert not run([*create, "--set", "fetch.wait.max.ms=200"])  # the next look at the topics is in a minute
-    until(lambda: len(committed_records(there, topic)) == 3)
+    wait_until(lambda: len(committed_records(there, topic)) == 3)
 
     assert not run(["topics", "delete", topic, "-b", there.bootstrap])
     create_topic(there.bootstrap, topic)
     deliver(producer(here.bootstrap), topic, [{"value": b"%d" % number} for number in range(3, 10)])
 
-    until(lambda: len(committed_records(there, topic)) >= 10)
+    wait_until(lambda: len(committed_records(there, topic)) >= 10)
     assert [record.value() for record in committed_records(there, topic)] == [b"%d" % number for number in range(10)]
 
 
@@ -255,7 +257,7 @@ def test_mistakes_of_an_operator_are_explained(
     send("mistakes", here, there)
     assert "did you mean fetch.max.bytes?" in error("alter", "mistakes", "--reset", "fetch.max.byte")
     assert "is this cluster itself" in error("create", "itself", "--from", here.bootstrap)
-    until(lambda: "mistakes" in topics_of(there))
+    wait_until(lambda: "mistakes" in topics_of(there))
     assert "gets it from a mirror here" in error("create", "circle", "--from", there.bootstrap, "--topics", "mistakes")
     for node in (here, there):
         create_topic(node.bootstrap, "independent")
@@ -282,7 +284,7 @@ def test_nothing_follows_a_gap_when_this_cluster_has_lost_records(
         here.produce(topic, [b"%d" % number for number in range(10, 20)])
         create = ["mirrors", "create", topic, "--to", there.bootstrap, "--topics", topic, "-b", here.bootstrap]
         assert not run([*create, "--set", "fetch.wait.max.ms=200"])
-        until(lambda: len(committed_records(there, topic)) == 20)
+        wait_until(lambda: len(committed_records(there, topic)) == 20)
         here.stop()
         shutil.rmtree(node)
         (tmp_path / "older").rename(node)
@@ -296,7 +298,7 @@ def test_nothing_follows_a_gap_when_this_cluster_has_lost_records(
             assert not run(["mirrors", "status", topic, "-b", here.bootstrap])
             return capfd.readouterr().out
 
-        until(lambda: "this cluster has lost some of the records before offset 20" in status())
+        wait_until(lambda: "this cluster has lost some of the records before offset 20" in status())
         assert len(committed_records(there, topic)) == 20
 
 
@@ -312,11 +314,11 @@ def test_another_node_goes_on_when_the_one_that_sends_dies(
         assert not run([*create, "--set", "mirror.metadata.refresh.interval.ms=200"])
         for first in range(0, 3000, 1000):
             cluster.produce(topic, values[first : first + 1000])
-            until(lambda first=first: len(committed_records(there, topic)) > first)
+            wait_until(lambda first=first: len(committed_records(there, topic)) > first)
             capfd.readouterr()
             assert not run(["mirrors", "status", topic, "--json", "-b", cluster.bootstrap])
             runner = json.loads(capfd.readouterr().out)["node_id"]
             cluster.kill(runner)
-            until(lambda first=first: len(committed_records(there, topic)) == first + 1000)
+            wait_until(lambda first=first: len(committed_records(there, topic)) == first + 1000)
             cluster.start(runner)
     assert [record.value() for record in committed_records(there, topic)] == values

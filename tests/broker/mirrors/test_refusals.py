@@ -10,11 +10,12 @@ import threading
 from contextlib import contextmanager
 
 import pytest
-from support.mirrors import connected, until
+from support.mirrors import connected
 from support.mirrors.commands import Commands, setting, values
 from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 from millstream.broker.client.client import GROUP_KEY, TRANSACTION_KEY
@@ -100,10 +101,10 @@ def test_source_that_builds_its_batches_for_each_fetch_is_copied(mirror, here, o
     other.changes[ApiKey.FETCH] = rebuild
     write(other.direct, mirror.name, numbers(0, 10))
     mirror.create("--from", other.bootstrap)
-    until(lambda: values(here, mirror.name) == numbers(0, 10))
+    wait_until(lambda: values(here, mirror.name) == numbers(0, 10))
     compare_again(mirror)
     write(other.direct, mirror.name, numbers(10, 20))
-    until(lambda: values(here, mirror.name) == numbers(0, 20))
+    wait_until(lambda: values(here, mirror.name) == numbers(0, 20))
     assert mirror.states() == {f"{mirror.name}-0": "MIRRORING"}
 
 
@@ -117,7 +118,7 @@ def test_throttled_answers_without_partitions_are_asked_again(mirror, here, othe
     other.changes[ApiKey.FETCH] = lambda _, ask: FetchResponse(throttle_time_ms=10) if next(is_throttled) else ask()
     compare_again(mirror)
     deliver(producer(other.direct), mirror.name, records)
-    until(lambda: [values(here, mirror.name, index) for index in range(3)] == [[b"1", b"1"]] * 3)
+    wait_until(lambda: [values(here, mirror.name, index) for index in range(3)] == [[b"1", b"1"]] * 3)
 
 
 def test_wrong_leader_epochs_of_old_metadata_do_not_stop_the_copy(mirror, here, other):
@@ -136,7 +137,7 @@ def test_wrong_leader_epochs_of_old_metadata_do_not_stop_the_copy(mirror, here, 
     other.changes |= {ApiKey.API_VERSIONS: before_version_9, ApiKey.METADATA: other_epochs}
     write(other.direct, mirror.name, numbers(0, 3))
     mirror.create("--from", other.bootstrap)
-    until(lambda: values(here, mirror.name) == numbers(0, 3))
+    wait_until(lambda: values(here, mirror.name) == numbers(0, 3))
 
 
 def test_damaged_and_withheld_partitions_are_stalled_while_others_go_on(mirror, here, other):
@@ -152,11 +153,11 @@ def test_damaged_and_withheld_partitions_are_stalled_while_others_go_on(mirror, 
     deliver(producer(other.direct), mirror.name, [{"value": b"1", "partition": index} for index in range(3)])
     mirror.create("--from", other.bootstrap, "--set", "request.timeout.ms=2000")
 
-    until(lambda: list(mirror.states().values()) == ["STALLED", "STALLED", "MIRRORING"])
-    until(lambda: values(here, mirror.name, 2) == [b"1"])
+    wait_until(lambda: list(mirror.states().values()) == ["STALLED", "STALLED", "MIRRORING"])
+    wait_until(lambda: values(here, mirror.name, 2) == [b"1"])
     assert "the source sends a damaged batch at offset 0" in mirror.run("status")[1]
     other.changes.clear()
-    until(lambda: set(mirror.states().values()) == {"MIRRORING"} and values(here, mirror.name) == [b"1"])
+    wait_until(lambda: set(mirror.states().values()) == {"MIRRORING"} and values(here, mirror.name) == [b"1"])
 
 
 # --- outgoing ---
@@ -180,7 +181,7 @@ def test_small_limit(shows_limit, here, other, capfd):
     write(here, mirror.name, records[:50], batch_num_messages=1)
     write(here, mirror.name, records[50:], linger_ms=200)
     mirror.create("--to", other.bootstrap, "--set", "topic.properties.exclude=max.message.bytes")
-    until(lambda: values(other.direct, mirror.name) == records)
+    wait_until(lambda: values(other.direct, mirror.name) == records)
     assert not mirror.run("delete")[0]
 
 
@@ -191,8 +192,8 @@ def test_refused_partitions_neither_stop_others_nor_abort_their_records(mirror, 
     write(here, mirror.name, numbers(0, 10))
     mirror.create("--to", other.bootstrap)
 
-    until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
-    until(lambda: list(mirror.states().values()) == ["MIRRORING", *["FAILED"] * 4])
+    wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+    wait_until(lambda: list(mirror.states().values()) == ["MIRRORING", *["FAILED"] * 4])
     with connected(other.direct) as client:
         assert Log(client, (mirror.name, 0)).record_at(0).value == b"0"
 
@@ -214,10 +215,10 @@ def test_partitions_whose_errors_end_the_transaction_do_not_stop_others(mirror, 
     write(here, mirror.name, numbers(0, 10))
     mirror.create("--to", other.bootstrap)
 
-    until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
-    until(lambda: list(mirror.states().values()) == ["MIRRORING", *["FAILED"] * 4])
+    wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+    wait_until(lambda: list(mirror.states().values()) == ["MIRRORING", *["FAILED"] * 4])
     other.changes.clear()
-    until(lambda: [values(other.direct, broken, index) for index in range(4)] == [[b"x"]] * 4)
+    wait_until(lambda: [values(other.direct, broken, index) for index in range(4)] == [[b"x"]] * 4)
 
 
 @contextmanager
@@ -261,16 +262,16 @@ def test_leader_that_cannot_be_reached_does_not_stop_others(has_begun, here, oth
             other.changes |= with_leader_at(port, far)
         mirror.create("--to", other.bootstrap)
         if has_begun:
-            until(lambda: len(mirror.states()) == 2)
+            wait_until(lambda: len(mirror.states()) == 2)
             other.changes |= with_leader_at(port, far)
         for topic in (far, mirror.name):
             write(here, topic, numbers(0, 10))
 
-        until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
-        until(lambda: f"127.0.0.1:{port}" in mirror.run("status")[1])
+        wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+        wait_until(lambda: f"127.0.0.1:{port}" in mirror.run("status")[1])
         assert mirror.states()[f"{far}-0"] == "STALLED"
         other.changes.clear()
-    until(lambda: values(other.direct, far) == numbers(0, 10))
+    wait_until(lambda: values(other.direct, far) == numbers(0, 10))
     assert not mirror.run("delete")[0]
 
 
@@ -291,13 +292,13 @@ def test_mirror_that_cannot_reach_what_all_records_need_is_stalled(part, has_beg
         other.changes |= {} if has_begun else away
         mirror.create("--to", other.bootstrap, "--set=request.timeout.ms=2000", f"--set=groups.include={mirror.name}")
         if has_begun:
-            until(lambda: lags(mirror) == dict.fromkeys(topics, 0))
+            wait_until(lambda: lags(mirror) == dict.fromkeys(topics, 0))
             other.changes |= away
         for topic in topics:
             write(here, topic, numbers(5, 10))
             assert lags(mirror).get(topic) != 0
 
-        until(lambda: list(mirror.states().values()) == ["STALLED"] * 2 and f":{port}" in mirror.status().problem)
+        wait_until(lambda: list(mirror.states().values()) == ["STALLED"] * 2 and f":{port}" in mirror.status().problem)
         capfd.readouterr()
         assert not run(["mirrors", "list", "--json", "-b", here])
         assert [each["stalled"] for each in json.loads(capfd.readouterr().out) if each["name"] == mirror.name] == [2]
@@ -305,9 +306,9 @@ def test_mirror_that_cannot_reach_what_all_records_need_is_stalled(part, has_beg
         if has_begun and part == "coordinator":
             with connected(here) as source, connected(other.direct) as target:
                 commit_offsets(source, mirror.name, {(topics[0], 0): 3})
-                until(lambda: committed_offsets(target, mirror.name) == {(topics[0], 0): 3})
+                wait_until(lambda: committed_offsets(target, mirror.name) == {(topics[0], 0): 3})
         other.changes.clear()
-    until(lambda: [values(other.direct, topic) for topic in topics] == [numbers(0, 10)] * 2)
+    wait_until(lambda: [values(other.direct, topic) for topic in topics] == [numbers(0, 10)] * 2)
     with connected(other.direct) as client:
         assert Log(client, (topics[0], 0)).end() <= 12  # two markers, and no aborted record
     assert not mirror.run("delete")[0]
@@ -318,9 +319,9 @@ def test_error_is_shown_while_it_is_retried_until_a_long_timeout(mirror, here, o
     with closed_port() as port:
         other.changes |= with_coordinator_at(port, TRANSACTION_KEY)
         mirror.create("--to", other.bootstrap, "--set=request.timeout.ms=600000")
-        until(lambda: list(mirror.states().values()) == ["STALLED"] and f":{port}" in mirror.status().problem)
+        wait_until(lambda: list(mirror.states().values()) == ["STALLED"] and f":{port}" in mirror.status().problem)
         other.changes.clear()
-    until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
+    wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
 
 
 def test_records_do_not_wait_for_the_coordinator_of_a_group(mirror, here, other):
@@ -337,9 +338,9 @@ def test_records_do_not_wait_for_the_coordinator_of_a_group(mirror, here, other)
 
         other.changes[ApiKey.FIND_COORDINATOR] = note
         mirror.create("--to", other.bootstrap, "--set=request.timeout.ms=600000", f"--set=groups.include={mirror.name}")
-        until(was_asked.is_set)
+        wait_until(was_asked.is_set)
         write(here, mirror.name, numbers(5, 10))
-        until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
+        wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 10))
         other.changes.clear()
 
 
@@ -352,7 +353,7 @@ def test_target_that_allows_only_short_transactions_gets_records(mirror, here, o
     other.changes[ApiKey.INIT_PRODUCER_ID] = limit
     write(here, mirror.name, numbers(0, 5))
     mirror.create("--to", other.bootstrap)
-    until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
+    wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 5))
 
 
 @pytest.mark.parametrize("timeout_s", [1, pytest.param(8, marks=pytest.mark.exhaustive)])
@@ -373,7 +374,7 @@ def test_record_that_needs_longer_than_the_timeout_gets_more_time(timeout_s, her
     write(here, mirror.name, [video])
     mirror.create("--to", other.bootstrap, f"--set=request.timeout.ms={timeout_s}000")
 
-    until(lambda: values(other.direct, mirror.name) == [video])
+    wait_until(lambda: values(other.direct, mirror.name) == [video])
     assert timeout_s < 8 or max(timeouts_ms) > 60_000
     assert not mirror.run("delete")[0]
 
@@ -395,10 +396,10 @@ def test_record_without_an_answer_does_not_stop_others(size_bytes, here, other, 
     write(here, small, numbers(0, 10))
     mirror.create("--to", other.bootstrap, "--set", "request.timeout.ms=2000")
 
-    until(lambda: values(other.direct, small) == numbers(0, 10))
+    wait_until(lambda: values(other.direct, small) == numbers(0, 10))
     assert mirror.states()[f"{large}-0"] == "STALLED"
     is_fast.set()
-    until(lambda: values(other.direct, large) == [video])
+    wait_until(lambda: values(other.direct, large) == [video])
     assert not mirror.run("delete")[0]
 
 
@@ -420,7 +421,7 @@ def test_large_records_get_their_turn_beside_a_busy_topic(mirror, here, other):
     videos = [os.urandom(1_500_000) for _ in range(3)]
     write(here, large, videos, message_max_bytes=5_000_000, batch_num_messages=1)
     mirror.create("--to", other.bootstrap)
-    until(lambda: values(other.direct, large) == videos)
+    wait_until(lambda: values(other.direct, large) == videos)
     is_done.set()
 
 
@@ -442,7 +443,7 @@ def test_setting_that_a_policy_refuses_is_named_and_the_topic_is_copied(mirror, 
     write(here, mirror.name, numbers(0, 3))
     mirror.create("--to", other.bootstrap)
 
-    until(lambda: values(other.direct, mirror.name) == numbers(0, 3))
+    wait_until(lambda: values(other.direct, mirror.name) == numbers(0, 3))
     assert setting(other.direct, mirror.name, "retention.ms") == "-1"
     assert "below the minimum" in mirror.wait_until_synced()
     mirror.wait_for_remark(f"segment.bytes of {mirror.name}: it is 26214400 at the source")
@@ -484,7 +485,7 @@ def test_way_back_is_open_after_a_transaction_that_was_open_at_the_promotion(mir
 
     back = Commands("back", here, capfd)
     back.create("--to", other.bootstrap, topics=mirror.name)
-    until(lambda: values(other.direct, mirror.name) == [b"committed", b"new"])
+    wait_until(lambda: values(other.direct, mirror.name) == [b"committed", b"new"])
     assert not back.run("delete")[0]
 
 
@@ -498,5 +499,5 @@ def test_late_way_back_is_open_when_the_copied_records_have_expired_here(mirror,
 
     back = Commands("late-back", here, capfd)
     back.create("--to", other.bootstrap, topics=mirror.name)
-    until(lambda: values(other.direct, mirror.name) == [b"old", b"new"])
+    wait_until(lambda: values(other.direct, mirror.name) == [b"old", b"new"])
     assert not back.run("delete")[0]

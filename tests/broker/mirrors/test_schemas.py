@@ -11,10 +11,10 @@ import pytest
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from support.mirrors import until
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import create_topic, deliver, producer, read_partition
 from support.processes.ports import free_ports
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -85,9 +85,9 @@ def test_schemas_are_copied_over_the_interface_of_the_registry(start_broker: Sta
     serialize = AvroSerializer(SchemaRegistryClient({"url": of_registry(source)}), payment)
     deliver(producer(source.bootstrap), "payments", [{"value": serialize({"id": 7}, context)}])
     assert not run([*command, *often, "-b", target.bootstrap])
-    until(lambda: schemas(target) == schemas(source))
+    wait_until(lambda: schemas(target) == schemas(source))
     later = register(source, "orders-value", {"schema": '"string"'})
-    until(lambda: schemas(target) == schemas(source))
+    wait_until(lambda: schemas(target) == schemas(source))
     assert ask(target, "/mode") == {"mode": "IMPORT"}
 
     assert not run(["mirrors", "promote", "main", "-b", target.bootstrap])
@@ -111,9 +111,9 @@ def test_schemas_follow_topics_that_are_copied_to_another_cluster(start_broker: 
     create_topic(here.bootstrap, "orders")
     command = ["mirrors", "create", "back", "--to", there.bootstrap, "--schema-registry", of_registry(there)]
     assert not run([*command, "--set", "mirror.metadata.refresh.interval.ms=200", "-b", here.bootstrap])
-    until(lambda: schemas(there) == schemas(here))
+    wait_until(lambda: schemas(there) == schemas(here))
     register(here, "payments-value", {"schema": '"string"'})
-    until(lambda: schemas(there) == schemas(here))
+    wait_until(lambda: schemas(there) == schemas(here))
     assert not run(["mirrors", "delete", "back", "-b", here.bootstrap])
     assert ask(there, "/mode") == {"mode": "READWRITE"}
 
@@ -128,7 +128,7 @@ def test_registry_is_a_copy_until_the_last_mirror_has_ended(
         create_topic(source.bootstrap, topic)
         command = ["mirrors", "create", topic, "--from", source.bootstrap, "--topics", topic]
         assert not run([*command, *registry, "-b", target.bootstrap])
-    until(lambda: schemas(target) == schemas(source))
+    wait_until(lambda: schemas(target) == schemas(source))
 
     assert not run(["mirrors", "promote", "orders", "-b", target.bootstrap])
     assert ask(target, "/mode") == {"mode": "IMPORT"}
@@ -136,10 +136,10 @@ def test_registry_is_a_copy_until_the_last_mirror_has_ended(
     command = ["mirrors", "create", "back", "--to", source.bootstrap, "--topics", "orders"]
     assert not run([*command, *registry, "-b", target.bootstrap])
     own = Client(Bootstrap(parse_addresses(target.bootstrap), TIMEOUT_S))
-    until(lambda: bool(describe_mirrors(own, "back")[0].topics))
+    wait_until(lambda: bool(describe_mirrors(own, "back")[0].topics))
     own.close()
     register(source, "payments-value", {"schema": '"string"'})
-    until(lambda: schemas(target) == schemas(source))
+    wait_until(lambda: schemas(target) == schemas(source))
     assert ask(source, "/mode") == {"mode": "READWRITE"}
 
     assert not run(["mirrors", "alter", "payments", "--reset", "schema.registry.url", "-b", target.bootstrap])
@@ -168,7 +168,7 @@ def test_new_schema_is_there_when_a_client_asks_for_it(start_broker: StartBroker
     create_topic(source.bootstrap, "orders")
     command = ["mirrors", "create", "main", "--from", source.bootstrap, "--schema-registry", of_registry(source)]
     assert not run([*command, "-b", target.bootstrap])
-    until(lambda: ask(target, "/mode") == {"mode": "IMPORT"})
+    wait_until(lambda: ask(target, "/mode") == {"mode": "IMPORT"})
     # The next refresh is in a minute.
     schema_id = register(source, "orders-value", SCHEMA)
     assert ask(target, f"/schemas/ids/{schema_id}") == ask(source, f"/schemas/ids/{schema_id}")

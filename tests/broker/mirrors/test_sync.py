@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 from confluent_kafka import TopicPartition
-from support.mirrors import until
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.processes.ports import free_ports
 from support.processes.secure_broker import PLAIN_USERS
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -88,8 +88,8 @@ def test_group_continues_at_the_copy(source: BrokerProcess, target: BrokerProces
     reader.close()
 
     Mirror("continue", source, target)
-    until(lambda: committed(target, "continue", (topic, 0)) == [500])
-    until(lambda: len(read_partition(target.bootstrap, topic)) == 1000)
+    wait_until(lambda: committed(target, "continue", (topic, 0)) == [500])
+    wait_until(lambda: len(read_partition(target.bootstrap, topic)) == 1000)
 
     reader = consumer(target.bootstrap, group_id="continue")
     reader.subscribe([topic])
@@ -104,20 +104,20 @@ def test_group_with_members_here_keeps_its_offsets(
     create_topic(source.bootstrap, topic)
     deliver(producer(source.bootstrap), topic, [{"value": b"%d" % number} for number in range(100)])
     mirror = Mirror("active", source, target)
-    until(lambda: len(read_partition(target.bootstrap, topic)) == 100)
+    wait_until(lambda: len(read_partition(target.bootstrap, topic)) == 100)
     reader = consumer(target.bootstrap, group_id="active", enable_auto_commit=False)
     reader.subscribe([topic])
     take(reader, 10)
     reader.commit(offsets=[TopicPartition(topic, 0, 10)], asynchronous=False)
 
     commit(source, "active", topic, 50)
-    until(lambda: "active" in {each["name"] for each in mirror.status(capfd).get("skipped", ())})
+    wait_until(lambda: "active" in {each["name"] for each in mirror.status(capfd).get("skipped", ())})
     assert committed(target, "active", (topic, 0)) == [10]
     reader.close()
-    until(lambda: committed(target, "active", (topic, 0)) == [50])
+    wait_until(lambda: committed(target, "active", (topic, 0)) == [50])
 
     commit(target, "active", topic, 70)
-    until(lambda: any("up to 70 at the copy" in each["why"] for each in mirror.status(capfd).get("skipped", ())))
+    wait_until(lambda: any("up to 70 at the copy" in each["why"] for each in mirror.status(capfd).get("skipped", ())))
     assert committed(target, "active", (topic, 0)) == [70]
 
 
@@ -129,8 +129,8 @@ def test_share_group_begins_where_it_was(source: BrokerProcess, target: BrokerPr
     set_start_offsets(at_source, "workers", {(topic, 0): 6})
     Mirror("shared", source, target)
 
-    until(lambda: "workers" in {group.group_id for group in list_groups(at_target)})
-    until(lambda: [each.start for each in share_offsets(at_target, "workers").values()] == [6])
+    wait_until(lambda: "workers" in {group.group_id for group in list_groups(at_target)})
+    wait_until(lambda: [each.start for each in share_offsets(at_target, "workers").values()] == [6])
     at_source.close()
     at_target.close()
 
@@ -144,8 +144,8 @@ def test_offset_beyond_the_end_of_the_copy_is_reported(
     commit(source, "beyond", topic, 15)
     mirror = Mirror("beyond", source, target)
 
-    until(lambda: committed(target, "beyond", (topic, 0)) == [10])
-    until(
+    wait_until(lambda: committed(target, "beyond", (topic, 0)) == [10])
+    wait_until(
         lambda: any(
             "it is 15, and records are only copied up to 10" in each["why"]
             for each in mirror.status(capfd).get("skipped", ())
@@ -160,9 +160,9 @@ def test_added_partitions_are_copied_from_their_first_record(source: BrokerProce
     assert not run(["topics", "alter", topic, "--partitions", "6", "-b", source.bootstrap])
     deliver(producer(source.bootstrap), topic, [{"value": b"%d" % index, "partition": index} for index in range(6)])
 
-    until(lambda: topic_partitions(target, topic) == 6)
+    wait_until(lambda: topic_partitions(target, topic) == 6)
     for index in range(6):
-        until(lambda index=index: len(read_partition(target.bootstrap, topic, index)) == 1)
+        wait_until(lambda index=index: len(read_partition(target.bootstrap, topic, index)) == 1)
         [record] = read_partition(target.bootstrap, topic, index)
         assert (record.value(), record.offset()) == (b"%d" % index, 0)
 
@@ -186,15 +186,15 @@ def test_settings_and_acls_follow_the_source(
         assert not run(["configs", "describe", "topic", topic, "--json", "-b", target.bootstrap])
         return {each["name"]: each["value"] for each in json.loads(capfd.readouterr().out) if each["source"] == "topic"}
 
-    until(lambda: settings() == {"retention.ms": "111111", **RETENTION})
+    wait_until(lambda: settings() == {"retention.ms": "111111", **RETENTION})
     changes = ["--set", "retention.ms=222222", "--set", "message.timestamp.after.max.ms=5"]
     assert not run(["configs", "alter", "topic", topic, *changes, "-b", source.bootstrap])
-    until(lambda: settings() == {"retention.ms": "222222", **RETENTION})
+    wait_until(lambda: settings() == {"retention.ms": "222222", **RETENTION})
     segment = ["configs", "alter", "topic", topic, "-b", source.bootstrap]
     assert not run([*segment, "--set", "segment.ms=3600000"])
-    until(lambda: "segment.ms" in settings())
+    wait_until(lambda: "segment.ms" in settings())
     assert not run([*segment, "--delete", "segment.ms"])
-    until(lambda: settings() == {"retention.ms": "222222", **RETENTION})
+    wait_until(lambda: settings() == {"retention.ms": "222222", **RETENTION})
 
     for effect in ("--allow", "--deny"):
         command = ["acls", "create", effect, f"User:{effect}", "--operation", "read", "--topic", topic]
@@ -207,15 +207,15 @@ def test_settings_and_acls_follow_the_source(
         assert not run(["acls", "list", "--json", "-b", target.bootstrap])
         return capfd.readouterr().out
 
-    until(lambda: "User:--allow" in acls() and "User:--deny" in acls())
+    wait_until(lambda: "User:--allow" in acls() and "User:--deny" in acls())
     assert "User:admin" not in acls()
 
     of_topic = ["--operation", "read", "--topic", topic]
     assert not run(["acls", "create", "--allow", "User:local", *of_topic, "-b", target.bootstrap])
     assert not run(["acls", "delete", "--allow", "User:--allow", *of_topic, "-b", source.bootstrap])
-    until(lambda: "User:--allow" not in acls())
+    wait_until(lambda: "User:--allow" not in acls())
     assert "User:local" in acls() and "User:--deny" in acls()
-    until(lambda: "revocation" in {each["kind"] for each in mirror.status(capfd)["skipped"]})
+    wait_until(lambda: "revocation" in {each["kind"] for each in mirror.status(capfd)["skipped"]})
 
 
 def test_permission_is_revoked_when_the_source_lacks_it_for_some_time(
@@ -235,7 +235,7 @@ def test_permission_is_revoked_when_the_source_lacks_it_for_some_time(
         found: Status = json.loads(capfd.readouterr().out)
         return found
 
-    until(lambda: status().get("refreshed_ms") is not None)  # the next periodic refresh is in a minute
+    wait_until(lambda: status().get("refreshed_ms") is not None)  # the next periodic refresh is in a minute
 
     def is_allowed_after_sync() -> bool:
         assert not run(["mirrors", "sync", "revoked", "-b", target.bootstrap])
@@ -246,7 +246,7 @@ def test_permission_is_revoked_when_the_source_lacks_it_for_some_time(
     assert is_allowed_after_sync()
     assert not run(["acls", "delete", *entry, "-b", source.bootstrap])
     assert is_allowed_after_sync()
-    until(lambda: not is_allowed_after_sync())
+    wait_until(lambda: not is_allowed_after_sync())
 
 
 def test_retention_is_kept_when_it_becomes_the_default_of_the_source(
@@ -271,7 +271,7 @@ def test_last_offsets_are_copied_before_a_copy_is_promoted(source: BrokerProcess
     deliver(producer(source.bootstrap), topic, [{"value": b"%d" % number} for number in range(10)])
     create = ["mirrors", "create", "promoted", "--from", source.bootstrap, "--topics", topic, "-b", target.bootstrap]
     assert not run(create)  # the next periodic refresh is in a minute
-    until(lambda: len(read_partition(target.bootstrap, topic)) == 10)
+    wait_until(lambda: len(read_partition(target.bootstrap, topic)) == 10)
     commit(source, "promoted", topic, 7)
 
     for _ in range(2):  # the client repeats the command if it has lost the answer
@@ -326,8 +326,8 @@ def test_clusters_copy_topics_of_each_other_when_the_copies_have_prefixes(
         assert not run([*create, *often, "-b", sides[other].bootstrap])
     for name, other in (("west", "east"), ("east", "west")):
         copy = f"{name}.both"
-        until(lambda name=name, other=other: len(read_partition(sides[other].bootstrap, f"{name}.both")) == 10)
-        until(lambda copy=copy, other=other: committed(sides[other], "both", (copy, 0), ("both", 0)) == [4, 4])
+        wait_until(lambda name=name, other=other: len(read_partition(sides[other].bootstrap, f"{name}.both")) == 10)
+        wait_until(lambda copy=copy, other=other: committed(sides[other], "both", (copy, 0), ("both", 0)) == [4, 4])
     assert not run(["configs", "alter", "topic", "both", "--set", "segment.ms=3600000", "-b", source.bootstrap])
 
     def listed(kind: str, *arguments: str) -> str:
@@ -335,15 +335,15 @@ def test_clusters_copy_topics_of_each_other_when_the_copies_have_prefixes(
         assert not run([kind, *arguments, "--json", "-b", target.bootstrap])
         return capfd.readouterr().out
 
-    until(lambda: "3600000" in listed("configs", "describe", "topic", "west.both"))
-    until(lambda: '"west.both"' in listed("acls", "list"))
+    wait_until(lambda: "3600000" in listed("configs", "describe", "topic", "west.both"))
+    wait_until(lambda: '"west.both"' in listed("acls", "list"))
 
     def skipped_topics() -> list[str]:
         status = json.loads(listed("mirrors", "status", "west-link"))
         assert [each["name"] for each in status["topics"]] == ["west.both"]
         return [each["name"] for each in status.get("skipped", ()) if each["kind"] == "topic"]
 
-    until(lambda: skipped_topics() == ["east.both"])
+    wait_until(lambda: skipped_topics() == ["east.both"])
     for node in sides.values():
         names = [name for name in consumer(node.bootstrap).list_topics(timeout=TIMEOUT_S).topics if "both" in name]
         assert len(names) == 2, names
@@ -365,8 +365,8 @@ def test_setting_is_removed_when_the_source_lacks_it_for_some_time(
         found = describe_topics_configs(client, ["removed"])["removed"]["segment.ms"]
         return found.config_source == ConfigSource.TOPIC
 
-    until(is_set_after_sync)
+    wait_until(is_set_after_sync)
     assert not run(["configs", "alter", "topic", "removed", "--delete", "segment.ms", "-b", source.bootstrap])
     assert is_set_after_sync()
-    until(lambda: not is_set_after_sync())
+    wait_until(lambda: not is_set_after_sync())
     client.close()

@@ -9,11 +9,12 @@ import sys
 import time
 
 import pytest
-from support.mirrors import connected, until
+from support.mirrors import connected
 from support.mirrors.commands import Commands, alter, values
 from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, take
+from support.waiting import wait_until
 
 from millstream.broker.cli.app import run
 from millstream.broker.client.comparing import Log
@@ -217,7 +218,7 @@ def test_records_behind_an_open_transaction_are_not_sent_yet(mirror, here, other
     writer = begin_transaction(here, mirror.name)
     deliver(producer(here), mirror.name, RECORDS[1:4])
     mirror.begin("--to", other.bootstrap)
-    until(lambda: [each.end_offset for topic in mirror.status().topics for each in topic.partitions] == [1])
+    wait_until(lambda: [each.end_offset for topic in mirror.status().topics for each in topic.partitions] == [1])
 
     assert mirror.status().topics[0].partitions[0].lag == 4
     for command in ("sync", "verify"):
@@ -314,7 +315,7 @@ def copy_without_fourth(records, mirror, other, **configs):
     deliver(producer(other.direct, linger_ms=100), mirror.name, records)
     other.changes[ApiKey.FETCH] = with_changed_records(lambda some: [each for each in some if each.offset != 3])
     mirror.begin("--from", other.bootstrap)
-    until(lambda: [each.lag for topic in mirror.status().topics for each in topic.partitions] == [0])
+    wait_until(lambda: [each.lag for topic in mirror.status().topics for each in topic.partitions] == [0])
     other.changes.clear()
 
 
@@ -381,7 +382,7 @@ def test_settings_offsets_and_permissions(direction, mirror, here, other):
     with connected(source) as client:
         commit_offsets(client, name, {(name, 0): 4})
     mirror.begin(direction, other.bootstrap)
-    until(lambda: "Everything is copied" in mirror.run("sync")[1])
+    wait_until(lambda: "Everything is copied" in mirror.run("sync")[1])
     assert mirror.run("verify")[0] == 0
 
     alter(target, "topic", name, "retention.ms=99999999", "message.timestamp.type=LogAppendTime")
@@ -417,7 +418,7 @@ def test_late_records_are_named_and_appended_once(mirror, here, other):
     aborting.abort_transaction()
     committing.commit_transaction()
     deliver(producer(other.direct), name, [{"value": b"late", "partition": 0}] * 74)
-    until(lambda: len(values(other.direct, name, 1)) == 2)
+    wait_until(lambda: len(values(other.direct, name, 1)) == 2)
 
     for command, expected in (("sync", DIFFERS), ("status", 0), ("verify", DIFFERS), ("promote", DIFFERS)):
         code, said = mirror.run(command)

@@ -42,13 +42,6 @@ def connected(bootstrap: str) -> Iterator[Client]:
         client.close()
 
 
-def until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.1)  # mirrors work in other processes
-
-
 class Mirrored:
     """The mirror `main` from `source` to `target`, both as HOST:PORT."""
 

@@ -11,7 +11,8 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.mirrors import MirrorStatus, describe_mirror
 from millstream.protocol.config_numbers import ResourceType
-from support.mirrors import QUICK, connected, until
+from support.mirrors import QUICK, connected
+from support.waiting import wait_until
 
 
 class Commands:
@@ -39,7 +40,7 @@ class Commands:
         return {f"{one.name}-{each.partition}": each.state for one in self.status().topics for each in one.partitions}
 
     def wait_for_remark(self, text: str) -> None:
-        until(lambda: any(text in f"{each.kind} {each.name}: {each.why}" for each in self.status().skipped))
+        wait_until(lambda: any(text in f"{each.kind} {each.name}: {each.why}" for each in self.status().skipped))
 
     def wait_until_synced(self) -> str:
         """Returns what `sync` says when no record is missing."""
@@ -50,7 +51,7 @@ class Commands:
             said.append(text)
             return not code and "not copied yet" not in text
 
-        until(is_synced)
+        wait_until(is_synced)
         return said[-1]
 
 

@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable
 from pathlib import Path
-
-from support.processes.confluent import DEADLINE_S
 
 
 def as_earlier_release(backup: Path) -> None:
@@ -16,13 +13,6 @@ def as_earlier_release(backup: Path) -> None:
         content = json.loads(path.read_text())
         del content["moment_ms"]
         path.write_text(json.dumps(content))
-
-
-def wait_for(holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + DEADLINE_S
-    while not holds():
-        assert time.monotonic() < deadline, f"not within {DEADLINE_S} s"
-        time.sleep(0.02)  # other processes make the change
 
 
 def once_after(path: Path, action: Callable[[], object]) -> Callable[[int], None]:

@@ -1,0 +1,21 @@
+"""Waiting for something that another process does, and that sends no notification."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from typing import TypeVar
+
+T = TypeVar("T")
+
+DEADLINE_S = 120.0
+PAUSE_S = 0.05
+
+
+def wait_until(condition: Callable[[], T], what: str = "") -> T:
+    """Returns the first true result of `condition`."""
+    deadline = time.monotonic() + DEADLINE_S
+    while not (found := condition()):
+        assert time.monotonic() < deadline, f"not within {DEADLINE_S:.0f} s: {what or condition}"
+        time.sleep(PAUSE_S)
+    return found
