@@ -150,8 +150,11 @@ def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
         if not outcome.has_more:
             break
     say(f"Appended {counted(appended, 'record')}.")
-    left = compare_with_source(client, ChangeTopics(name, "compare", topics))
-    for message in [*sorted(messages), *outcome.refusals, *left.messages, *left.refusals]:
+    for message in [*sorted(messages), *outcome.refusals]:
+        say(message)
+    # If this fails, so does the command: nobody knows whether records are left.
+    left = send_command(client, ChangeTopics(name, "compare", topics), Outcome)
+    for message in [*left.messages, *left.refusals]:
         say(message)
     if outcome.refusals or left.refusals:
         end_with_differences("the source still has records that this cluster lacks")
