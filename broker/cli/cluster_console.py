@@ -16,7 +16,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import chdir, contextmanager
 from pathlib import Path
 
 from millstream.broker.cli.cluster_screen import LiveScreen, PlainScreen, Screen
@@ -27,6 +28,8 @@ from millstream.broker.cli.settings_for_tests import CONTROL_DIRECTORY, settings
 from millstream.broker.client.errors import ClientError
 
 CONTROL_SOCKET = "control"
+# The longest path of a socket on macOS. Linux allows four bytes more.
+SOCKET_PATH_BYTES_MAX = 103
 REFRESH_INTERVAL_S = 1.0
 SENDER_TIMEOUT_S = 1.0
 CONTROL_TIMEOUT_S = 90.0
@@ -39,7 +42,8 @@ def send_command(directory: Path, command: str) -> str:
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(CONTROL_TIMEOUT_S)
         try:
-            connection.connect(str(directory / CONTROL_SOCKET))
+            with _control_address(directory) as address:
+                connection.connect(address)
         except OSError:
             raise ClientError(
                 f"no cluster is running in {directory}; start it with `millstream cluster start --data {directory}`"
@@ -51,6 +55,17 @@ def send_command(directory: Path, command: str) -> str:
     return result
 
 
+@contextmanager
+def _control_address(directory: Path) -> Iterator[str]:
+    """The path of the control socket. If it is too long, it is relative, and this process works in `directory`."""
+    path = directory / CONTROL_SOCKET
+    if len(bytes(path)) <= SOCKET_PATH_BYTES_MAX:
+        yield str(path)
+        return
+    with chdir(directory):
+        yield CONTROL_SOCKET
+
+
 class Console:
     def __init__(self, cluster: LocalCluster, *, reads_terminal: bool) -> None:
         self._cluster = cluster
@@ -59,7 +74,8 @@ class Console:
         self._path = cluster.directory / CONTROL_SOCKET
         self._path.unlink(missing_ok=True)
         self.control = socket.socket(socket.AF_UNIX)
-        self.control.bind(str(self._path))
+        with _control_address(cluster.directory) as address:
+            self.control.bind(address)
         self.control.listen()
         self._commands: dict[str, Callable[[int], str]] = {
             "kill": self._kill,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import subprocess
@@ -21,9 +22,11 @@ exit 7
 
 
 @pytest.mark.exhaustive
-def test_command_can_end_nodes_and_its_exit_status_is_returned() -> None:
+def test_command_can_end_nodes_and_its_exit_status_is_returned(tmp_path) -> None:
+    deep = tmp_path / ("longer-than-the-path-of-a-socket-" * 4)
+    deep.mkdir()
     command = [sys.executable, "-m", "millstream", "cluster", "run", "--nodes", "3", "--", "sh", "-c", SCRIPT]
-    outcome = subprocess.run(command, capture_output=True, text=True)
+    outcome = subprocess.run(command, capture_output=True, text=True, env={**os.environ, "TMPDIR": str(deep)})
 
     assert outcome.returncode == 7, outcome.stderr
     assert "node 2 was killed" in outcome.stdout

@@ -15,7 +15,7 @@ from millstream.broker.security.tls import client_context, server_context
 def files(tmp_path_factory):
     """A directory with node.pem and authority.pem."""
     directory = tmp_path_factory.mktemp("cluster")
-    LocalSecurity(directory)
+    LocalSecurity(directory).write_files()
     return directory / "security"
 
 
