@@ -197,10 +197,17 @@ _RETRIABLE = frozenset(
 )
 
 
+# A message can quote the request. Clients cannot read strings above 32,767 bytes, and a character has up to four.
+MESSAGE_CHARACTERS_MAX = 8000
+
+
 class KafkaError(Exception):
     """A request is refused for a reason that the client can cause. Has an error code and a message for the user."""
 
     def __init__(self, code: ErrorCode, message: str = "") -> None:
+        if len(message) > MESSAGE_CHARACTERS_MAX:
+            kept = MESSAGE_CHARACTERS_MAX // 2 - 1
+            message = f"{message[:kept]}…{message[-kept:]}"
         super().__init__(f"{code.name}: {message}" if message else code.name)
         self.code = code
         self.message = message

@@ -74,12 +74,14 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeasuredNode]:
 
 
 @each_api
-def test_request_with_many_elements_is_answered(node: MeasuredNode, api: Api) -> None:
+def test_request_with_many_elements_gets_a_readable_response(node: MeasuredNode, api: Api) -> None:
     with RawClient(node.bootstrap) as client:
         for shape in shapes(ELEMENTS, list(node.topics), list(node.topics.values())):
-            request = expensive_request(api.request, api.max_version, shape)
+            body = encode(expensive_request(api.request, api.max_version, shape), api.max_version)
 
-            assert client.call(request, version=api.max_version) is not None, shape.names[0]
+            correlation_id = client.send_bytes(api.key, api.max_version, body)
+
+            assert client.receive()[0] == correlation_id, shape.names[0]
 
 
 @each_api
