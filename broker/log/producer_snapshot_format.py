@@ -38,7 +38,7 @@ _BATCH = Struct(">iiqq")
 
 
 class StoredProducer(NamedTuple):
-    """The first part of a producer, as Kafka reads it."""
+    """The fields of a producer's entry that Kafka's snapshot format has, too."""
 
     producer_id: int
     producer_epoch: int

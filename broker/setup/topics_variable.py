@@ -10,12 +10,13 @@ from millstream.broker.setup.reader import read_count
 VARIABLE = "KAFKA_CREATE_TOPICS"
 
 _POLICIES = ("compact", "delete")
-# No name has one of these separators, so KAFKA_CREATE_TOPICS_SEPARATOR need not be read.
+# One topic of the list. Topic names cannot contain these separators, so all of them are accepted, whatever
+# KAFKA_CREATE_TOPICS_SEPARATOR says.
 _ITEM = re.compile(r"[^\s,;|]+")
 
 
 def topics_from_variable(text: str) -> Setup:
-    """Only the name is needed. Raises SetupError."""
+    """The topics that the variable lists. Of each, only the name is required. Raises SetupError."""
     # `environment: [NAME="..."]` of a compose file leaves the quotation marks in the value.
     text = re.sub(r"""^(["'])(.*)\1$""", r"\2", text.strip(), flags=re.DOTALL)
     items: list[str] = []

@@ -85,7 +85,7 @@ class MirrorOperator(Client):
         return SetTopicState(MIRROR, [self._copy.topic_id], state)
 
     def _newest(self) -> MetadataImage:
-        """All nodes may be down."""
+        """The newest metadata that a node has had so far. It is kept here, because all nodes may be down."""
         images = [self._image, *(broker.image for broker in self._cluster.running)]
         self._image = max(images, key=lambda image: image.metadata_offset)
         return self._image
