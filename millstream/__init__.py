@@ -12,7 +12,7 @@ Importing this package is cheap: it does not import its subpackages.
 # As typing.TYPE_CHECKING, without importing it.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from millstream.broker.testing import AsyncCluster, Cluster, ClusterError
+    from millstream.broker.tools.testing import AsyncCluster, Cluster, ClusterError
 
 __all__ = ["AsyncCluster", "Cluster", "ClusterError"]
 __version__ = "0.1.0"
@@ -25,6 +25,6 @@ def __getattr__(name: str) -> object:
             f"module {__name__!r} has no attribute {name!r}. In a test, make the fixture `millstream` a parameter, or "
             "use a millstream.Cluster()"
         )
-    from millstream.broker import testing
+    from millstream.broker.tools import testing
 
     return getattr(testing, name)

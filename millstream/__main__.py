@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 PYTHON_MIN = (3, 11)
-INTERRUPTED = 130  # as in broker/cli/app.py
+INTERRUPTED = 130  # as in broker/tools/cli/app.py
 
 
 def main() -> int:
@@ -17,12 +17,12 @@ def main() -> int:
         return _fail("Python %d.%d or newer is required; this is Python %d.%d" % (*PYTHON_MIN, *found))  # noqa: UP031
     try:
         if sys.argv[1:2] == ["health"]:  # often called, so with few imports
-            from millstream.broker.cli.health import check_quickly
+            from millstream.broker.tools.cli.health import check_quickly
 
             status = check_quickly(sys.argv[2:])
             if status is not None:
                 return status
-        from millstream.broker.cli.app import run
+        from millstream.broker.tools.cli.app import run
 
         return run(sys.argv[1:])  # the command's own imports are checked too
     except KeyboardInterrupt:  # while the modules are loaded

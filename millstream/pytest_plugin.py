@@ -27,7 +27,7 @@ import pytest
 if TYPE_CHECKING:
     import pluggy
 
-    from millstream.broker.testing import Cluster, ClusterClient
+    from millstream.broker.tools.testing import Cluster, ClusterClient
 
 BOOTSTRAP_VARIABLE = "MILLSTREAM_BOOTSTRAP"
 # `millstream cluster run` sets both.
@@ -63,7 +63,7 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pluggy.Resul
     """Add the last lines of the nodes' logs to the report of a failed test."""
     outcome = yield
     report = outcome.get_result()
-    testing = sys.modules.get("millstream.broker.testing")
+    testing = sys.modules.get("millstream.broker.tools.testing")
     if testing is None or not report.failed:
         return
     item.stash[_failed] = True
@@ -104,12 +104,12 @@ def millstream(
     millstream_setup: str | os.PathLike[str] | None,
 ) -> Iterator[ClusterClient]:
     """One node that all tests share, or the running cluster that --millstream-bootstrap names."""
-    from millstream.broker.testing import Cluster, ClusterClient
+    from millstream.broker.tools.testing import Cluster, ClusterClient
 
     bootstrap = request.config.getoption("--millstream-bootstrap")
     if bootstrap:
         if millstream_setup is not None:
-            from millstream.broker.testing.running_setup import apply_to_running
+            from millstream.broker.tools.testing.running_setup import apply_to_running
 
             apply_to_running(millstream_setup, bootstrap, os.environ.get(REGISTRY_VARIABLE, ""))
         client = ClusterClient(bootstrap)
@@ -134,7 +134,7 @@ def kafka_bootstrap(millstream: ClusterClient) -> str:
 
 @pytest.fixture(scope="session")
 def _kafka(kafka_bootstrap: str) -> Iterator[ClusterClient]:
-    from millstream.broker.testing import ClusterClient
+    from millstream.broker.tools.testing import ClusterClient
 
     client = ClusterClient(kafka_bootstrap)
     yield client
@@ -172,7 +172,7 @@ def millstream_cluster(
     millstream_setup: str | os.PathLike[str] | None,
 ) -> Iterator[Cluster]:
     """Three nodes for one test, which may end them."""
-    from millstream.broker.testing import Cluster
+    from millstream.broker.tools.testing import Cluster
 
     marker = request.node.get_closest_marker("millstream_cluster")
     directory = tmp_path_factory.mktemp("millstream")

@@ -28,11 +28,11 @@ sys.path.insert(0, str(ROOT))
 import typer  # noqa: E402
 
 from laboratory.servers import Millstream  # noqa: E402
-from millstream.broker.bench.cluster import BenchError  # noqa: E402
-from millstream.broker.bench.load import Second  # noqa: E402
-from millstream.broker.bench.options import BenchOptions  # noqa: E402
-from millstream.broker.bench.results import SilentObserver  # noqa: E402
-from millstream.broker.bench.run import run_benchmark  # noqa: E402
+from millstream.broker.tools.bench.cluster import BenchError  # noqa: E402
+from millstream.broker.tools.bench.load import Second  # noqa: E402
+from millstream.broker.tools.bench.options import BenchOptions  # noqa: E402
+from millstream.broker.tools.bench.results import SilentObserver  # noqa: E402
+from millstream.broker.tools.bench.run import run_benchmark  # noqa: E402
 
 SAMPLES_PER_S = 250
 _TOPIC = "bench"

@@ -23,7 +23,7 @@ ROOT = Path(__file__).resolve().parents[1]
 
 # The tests that use each dependency most.
 TESTS = {
-    "uvloop": ["tests/broker/cli/test_commands.py"],
+    "uvloop": ["tests/broker/tools/cli/test_commands.py"],
     "crc32c": ["tests/protocol/records/test_records_batch.py"],
     "cramjam": [
         "tests/protocol/records/test_records_compression.py",
@@ -33,9 +33,9 @@ TESTS = {
     "regex": ["tests/broker/test_patterns.py"],
     "sortedcontainers": ["tests/broker/share_coordinator"],
     "h11": ["tests/broker/network/test_http_server.py"],
-    "typer": ["tests/broker/cli/test_kafka_cli_compat.py", "tests/broker/cli/test_failures.py"],
-    "rich": ["tests/broker/cli/test_help.py"],
-    "cryptography": ["tests/broker/cli/test_local_security.py", "tests/broker/security/test_trust_stores.py"],
+    "typer": ["tests/broker/tools/cli/test_kafka_cli_compat.py", "tests/broker/tools/cli/test_failures.py"],
+    "rich": ["tests/broker/tools/cli/test_help.py"],
+    "cryptography": ["tests/broker/tools/cli/test_local_security.py", "tests/broker/security/test_trust_stores.py"],
     "pyyaml": ["tests/broker/setup/test_reader.py"],
     "pyjwt": ["tests/broker/security/test_oauthbearer.py"],
     "gssapi": ["tests/broker/security/test_kerberos.py"],

@@ -27,7 +27,7 @@ sys.path.insert(0, str(ROOT / "tests"))
 
 from support.parsers import Parsers, installed_parsers, source_parsers  # noqa: E402
 
-from millstream.broker.bench.events import make_event  # noqa: E402
+from millstream.broker.tools.bench.events import make_event  # noqa: E402
 from millstream.protocol import IS_COMPILED, encode  # noqa: E402
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData  # noqa: E402
 from millstream.protocol.records import (  # noqa: E402

@@ -14,12 +14,12 @@ from contextlib import closing
 from laboratory.cluster_servers import ClusterServers
 from laboratory.servers import Server
 from laboratory.turn import Figures, Turn, require_all_records
-from millstream.broker.bench.cluster import BenchError, new_client, wait_for_leaders
-from millstream.broker.bench.load import LoadResult, Second
-from millstream.broker.bench.results import SilentObserver
-from millstream.broker.bench.run import prepare_topic, run_produce
-from millstream.broker.bench.window import LONG_GAP_NS, NS_PER_S
 from millstream.broker.client.errors import check
+from millstream.broker.tools.bench.cluster import BenchError, new_client, wait_for_leaders
+from millstream.broker.tools.bench.load import LoadResult, Second
+from millstream.broker.tools.bench.results import SilentObserver
+from millstream.broker.tools.bench.run import prepare_topic, run_produce
+from millstream.broker.tools.bench.window import LONG_GAP_NS, NS_PER_S
 from millstream.protocol import ErrorCode, KafkaError
 
 # Seconds with acknowledgements before the next kill or start.

@@ -20,16 +20,16 @@ import confluent_kafka
 from laboratory.peer import java_command
 from laboratory.servers import UnderTest
 from laboratory.turn import Figures, Turn, require_all_records
-from millstream.broker.bench.cluster import BenchError, new_client, topic_offsets
-from millstream.broker.bench.events import make_event
-from millstream.broker.bench.load import Second
-from millstream.broker.bench.options import BenchOptions
-from millstream.broker.bench.payload import EVENTS_MAX
-from millstream.broker.bench.results import BenchResult, SilentObserver
-from millstream.broker.bench.run import prepare_topic, run_benchmark
 from millstream.broker.client.configs import Alterations, ResourceType, alter_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.offsets import LATEST
+from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets
+from millstream.broker.tools.bench.events import make_event
+from millstream.broker.tools.bench.load import Second
+from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.payload import EVENTS_MAX
+from millstream.broker.tools.bench.results import BenchResult, SilentObserver
+from millstream.broker.tools.bench.run import prepare_topic, run_benchmark
 from millstream.protocol.records import Record
 
 # For loads that end after a number of records.

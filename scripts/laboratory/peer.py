@@ -13,7 +13,7 @@ import subprocess
 from pathlib import Path
 
 from laboratory.servers import Server, voters
-from millstream.broker.bench.cluster import BenchError
+from millstream.broker.tools.bench.cluster import BenchError
 
 KAFKA_VERSION = "4.4.0"
 LOG4J_VERSION = "2.24.3"

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import IO, Protocol
 
 import millstream
-from millstream.broker.bench.cluster import BenchError, new_client
 from millstream.broker.client.errors import ClientError
+from millstream.broker.tools.bench.cluster import BenchError, new_client
 from millstream.protocol import KafkaError
 
 # The installed package.

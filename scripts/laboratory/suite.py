@@ -24,8 +24,8 @@ from laboratory.scenarios import BROKER_SETTINGS, SIDES, Scenario
 from laboratory.servers import Millstream, UnderTest
 from laboratory.time_limit import time_limit
 from laboratory.turn import Figures, Turn
-from millstream.broker.bench.cluster import new_client
 from millstream.broker.client.topics import delete_topic
+from millstream.broker.tools.bench.cluster import new_client
 
 TURN_LIMIT_S = 300.0
 # A JVM is warm when its compiler needs less than this part of a core during a turn.

@@ -7,9 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from laboratory.servers import UnderTest
-from millstream.broker.bench.cluster import BenchError
-from millstream.broker.bench.options import BenchOptions
-from millstream.broker.bench.verify import Verification
+from millstream.broker.tools.bench.cluster import BenchError
+from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.verify import Verification
 
 # Values by metric, such as "records_per_s".
 Figures = dict[str, float]

@@ -12,7 +12,7 @@ from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer
 from support.processes.group_members import Members
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 PROTOCOL = {"group_protocol": "consumer"}
 CLASSIC = {"group_protocol": "classic"}

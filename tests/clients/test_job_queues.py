@@ -14,10 +14,10 @@ from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
 
 import millstream
-from millstream.broker.cli.app import run
-from millstream.broker.cli.options import connected
 from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.share_partitions.record_locks import ACCEPT
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.options import connected
 from millstream.protocol.errors import ErrorCode
 
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "queues.md"

@@ -24,10 +24,10 @@ from kafka import KafkaProducer
 from support.exhaustive import mostly_exhaustive
 from support.processes.secure_broker import ALICE, PASSWORD, SCRAM_PASSWORD, SecureBroker, password_for
 
-from millstream.broker.bench.load import Second
-from millstream.broker.bench.options import BenchOptions
-from millstream.broker.bench.results import SilentObserver
-from millstream.broker.bench.run import run_benchmark
+from millstream.broker.tools.bench.load import Second
+from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.results import SilentObserver
+from millstream.broker.tools.bench.run import run_benchmark
 
 
 @pytest.fixture(scope="module")

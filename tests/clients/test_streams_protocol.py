@@ -14,8 +14,8 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_waits import wait_for_coordinators
 from support.processes.raw_client import RawClient
 
-from millstream.broker.cli.app import run
 from millstream.broker.groups.streams.topology import StatusCode
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource
 from millstream.protocol.messages.streams_groups import (

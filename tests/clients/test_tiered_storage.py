@@ -15,7 +15,7 @@ from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 
 EARLIEST_LOCAL = -4

@@ -11,8 +11,8 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.connection import Connection
+from millstream.broker.tools.cli.app import run
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages import quorum, replicas
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse

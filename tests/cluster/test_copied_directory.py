@@ -11,7 +11,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 PATIENCE_S = 60.0
 POLL_S = 0.05

@@ -12,7 +12,7 @@ from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.processes.share_consumers import configure_group
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
 VALUES = [b"payment %04d" % number + bytes(1000) for number in range(1500)]

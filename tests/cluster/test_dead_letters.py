@@ -16,7 +16,7 @@ from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
 
 import millstream
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 
 ACCEPT, REJECT = 1, 3

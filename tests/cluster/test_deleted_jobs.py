@@ -9,10 +9,10 @@ from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
 
 import millstream
-from millstream.broker.cli.app import run
-from millstream.broker.cli.options import connected
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.options import connected
 
 DEADLINE_S = 60
 

@@ -13,7 +13,7 @@ from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
 POLL_S = 0.02

@@ -16,8 +16,8 @@ from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, create_topic, producer, read_partition
 
-from millstream.broker.cli.app import run
 from millstream.broker.log import journal_entries
+from millstream.broker.tools.cli.app import run
 from millstream.wal import DumpedEntry, OsFilesystem, dump
 
 TOPIC = "large"

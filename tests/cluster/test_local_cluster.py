@@ -17,9 +17,9 @@ from support.processes.console_client import ConsoleClient
 from support.processes.ended import wait_until_ended
 from support.processes.ports import free_run_of_ports
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import Unreachable
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
 PATIENCE_S = 60.0

@@ -10,7 +10,7 @@ import pytest
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import deliver, producer, read_partition
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 VALUES = [b"%d" % number for number in range(200)]
 

@@ -24,8 +24,8 @@ from support.processes.secure_broker import (
 )
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.tools.cli.app import run
 
 MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
 PLAIN = f'org.apache.kafka.common.security.plain.PlainLoginModule required username="{ALICE}" password="{PASSWORD}";'

@@ -10,8 +10,8 @@ from support.processes.confluent import create_topic
 from support.processes.ports import free_ports
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.mirrors import AlterMirror
+from millstream.broker.tools.cli.app import run
 
 
 def test_schemas_are_copied_while_the_nodes_of_the_copy_restart() -> None:

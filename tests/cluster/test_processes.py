@@ -222,7 +222,7 @@ def test_clients_of_a_secured_service_log_in_and_its_processes_need_no_settings_
 # Runs a service whose nodes hang at SIGUSR2, and which notices it soon.
 HANGING = """
 import signal, sys, time
-from millstream.broker.cli import serve_process
+from millstream.broker.tools.cli import serve_process
 
 def main():
     serve_process.ALIVE_S = 0.2
@@ -230,8 +230,8 @@ def main():
     serve_process.main()
 
 if __name__ == "__main__":
-    from millstream.broker.cli.app import run
-    from millstream.broker.processes import supervisor
+    from millstream.broker.tools.cli.app import run
+    from millstream.broker.tools.processes import supervisor
 
     supervisor.HANGS_S, supervisor.DIAGNOSTICS_S, supervisor.NODE_PROGRAM = 5.0, 0.5, "hanging"
     sys.exit(run(sys.argv[1:]))

@@ -17,7 +17,7 @@ from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages import quorum
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic

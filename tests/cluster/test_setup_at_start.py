@@ -12,8 +12,8 @@ from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports, free_run_of_ports
 
 import millstream
-from millstream.broker.cli.app import run
-from millstream.broker.cli.health import HEALTHY, UNHEALTHY, check
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.health import HEALTHY, UNHEALTHY, check
 
 POLL_S = 0.05
 NUMBERS = [str(number).encode() for number in range(30)]

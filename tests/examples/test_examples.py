@@ -13,7 +13,7 @@ from support.processes.application_tests import run_application_tests
 from support.processes.broker_process import BrokerProcess
 
 import millstream
-from millstream.broker.cli.app import run as run_command
+from millstream.broker.tools.cli.app import run as run_command
 
 TIMEOUT_S = 90
 

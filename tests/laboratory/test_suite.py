@@ -12,8 +12,8 @@ from laboratory.performance_page import headline, missing, render
 from laboratory.scenarios import SCENARIOS, SIDES
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
 from laboratory.turn import require_all_records
-from millstream.broker.bench.cluster import BenchError
-from millstream.broker.bench.verify import Verification
+from millstream.broker.tools.bench.cluster import BenchError
+from millstream.broker.tools.bench.verify import Verification
 
 BY_NAME = {scenario.name: scenario for scenario in SCENARIOS}
 

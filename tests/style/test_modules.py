@@ -8,18 +8,18 @@ from graphlib import CycleError, TopologicalSorter
 
 import pytest
 
-from millstream.broker.cli.commands import SUMMARIES, location_of
 from millstream.broker.handlers import CONTROLLER_VERSIONS, PRIVATE_VERSIONS, VERSIONS, module_of
+from millstream.broker.tools.cli.commands import SUMMARIES, location_of
 from millstream.protocol.messages import REQUESTS
 from style.source_files import PACKAGES, ROOT, SourceFile, product_files, script_files
 
 # These modules are run, not imported.
 ENTRY_POINTS = {
     "millstream.__main__",
-    "millstream.broker.cli.image",
-    "millstream.broker.cli.process_moves",
-    "millstream.broker.cli.serve_process",
-    "millstream.broker.testing.host",
+    "millstream.broker.tools.cli.image",
+    "millstream.broker.tools.cli.process_moves",
+    "millstream.broker.tools.cli.serve_process",
+    "millstream.broker.tools.testing.host",
     "millstream.pytest_plugin",
 }
 # Formats of the library `protocol` that the broker does not need.
@@ -69,7 +69,7 @@ def test_only_the_command_line_uses_print() -> None:
     printing = [
         f"{file.name}:{node.lineno}"
         for file in product_files()
-        if not file.name.startswith("broker/cli/")
+        if not file.name.startswith("broker/tools/cli/")
         for node in ast.walk(file.tree)
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "print"
     ]

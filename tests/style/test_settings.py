@@ -40,7 +40,7 @@ def attributes() -> frozenset[str]:
     return frozenset(
         node.attr
         for file in product_files()
-        if not file.name.startswith(("broker/config/", "broker/cli/"))
+        if not file.name.startswith(("broker/config/", "broker/tools/cli/"))
         for node in ast.walk(file.tree)
         if isinstance(node, ast.Attribute)
     )

@@ -19,8 +19,8 @@ from support.processes.share_consumers import configure_group
 from support.toolchains.client_process import Client
 
 import millstream
-from millstream.broker.cli.options import connected
 from millstream.broker.client.share_groups import share_offsets
+from millstream.broker.tools.cli.options import connected
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(900)]
 

@@ -17,10 +17,10 @@ from support.toolchains.plain_kafka import PlainKafka
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import delete_topic
+from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
 pytestmark = pytest.mark.timeout(300)

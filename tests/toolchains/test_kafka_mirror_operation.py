@@ -25,10 +25,10 @@ from support.toolchains.plain_kafka import PlainKafka
 from support.toolchains.secure_kafka import SecureKafka
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.mirrors import MirrorStatus, describe_mirrors
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.topics import delete_topic
+from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
 OFTEN = [argument for name, value in QUICK.items() for argument in ("--set", f"{name}={value}")]

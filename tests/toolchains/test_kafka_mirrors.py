@@ -9,7 +9,7 @@ from support.processes.broker_process import StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, take
 from support.toolchains.secure_kafka import SecureKafka
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 TOPIC = "orders"
 TIMEOUT_S = 120.0

@@ -17,13 +17,13 @@ from support.toolchains.old_kafka import KafkaWithZooKeeper, release
 from support.toolchains.plain_kafka import PlainKafka
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.acls import EVERYTHING, acls_for, create_acls, describe_acls
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.topics import add_partitions, delete_topic
 from millstream.broker.security import AclEffect, Operation, PatternType, Resource
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ConfigSource
 
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")

@@ -19,9 +19,9 @@ from support.toolchains.installs import installed, need
 from support.toolchains.plain_kafka import PlainKafka
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.mirrors import describe_mirrors
+from millstream.broker.tools.cli.app import run
 
 # With its storage in memory. It has the interface of Confluent's registry 6 at this path.
 VERSION = "2.3.1.Final"

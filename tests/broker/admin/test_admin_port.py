@@ -16,13 +16,13 @@ from support.network.http_exchange import exchange, get
 from millstream.broker.admin.admin_port import AdminPort
 from millstream.broker.admin.sources import MetricsSources
 from millstream.broker.admin.text_format import family, labels
-from millstream.broker.cli.health import HEALTHY, UNHEALTHY, check
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.network.http import HttpRequest, HttpResponse, json_response
 from millstream.broker.network.http_server import CONNECTIONS_MAX, HttpServer
 from millstream.broker.platform.clock import SystemClock
+from millstream.broker.tools.cli.health import HEALTHY, UNHEALTHY, check
 
 
 @asynccontextmanager

@@ -12,8 +12,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.console_client import ConsoleClient
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.share_groups import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 
 pytestmark = pytest.mark.slow

@@ -13,7 +13,7 @@ from support.processes.console_client import ConsoleClient
 
 import millstream
 from millstream.broker.admin.console.downloads import harmless
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 TIMEOUT_S = 60.0
 

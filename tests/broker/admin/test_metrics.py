@@ -14,7 +14,7 @@ from confluent_kafka.admin import AdminClient
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 

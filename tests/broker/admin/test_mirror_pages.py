@@ -10,8 +10,8 @@ from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
 from millstream.broker.admin.console.mirror_pages import MirrorPlan, mirror_page, mirrors_page, plan_page
-from millstream.broker.cli.app import run
 from millstream.broker.client.mirrors import Event, MirrorStatus, PartitionStatus, Skipped, TopicStatus, Totals
+from millstream.broker.tools.cli.app import run
 
 
 def test_thousands_of_partitions_are_on_several_pages() -> None:

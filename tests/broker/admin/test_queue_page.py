@@ -11,9 +11,9 @@ from support.processes.console_client import ConsoleClient
 from support.processes.share_consumers import configure_group
 
 import millstream
-from millstream.broker.cli.app import run
-from millstream.broker.cli.options import connected
 from millstream.broker.client.share_groups import set_start_offsets
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.options import connected
 
 pytestmark = pytest.mark.slow
 

@@ -13,8 +13,8 @@ from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
 from millstream.broker.admin.console.share_offsets import alter_request
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.share_groups import AlterShareGroupOffsetsResponse
 
 pytestmark = pytest.mark.slow

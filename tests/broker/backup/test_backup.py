@@ -17,8 +17,8 @@ from confluent_kafka import TopicPartition
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
 
-from millstream.broker.cli.app import run
 from millstream.broker.platform.data_directory import no_changed_files
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from support.faults.small_disk import mounted
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 

@@ -12,9 +12,9 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.share_groups import share_offsets
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 
 pytestmark = pytest.mark.slow

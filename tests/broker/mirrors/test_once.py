@@ -10,7 +10,7 @@ from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import create_topic, deliver, producer, read_partition
 
 import millstream
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 HOUR_MS = 3_600_000

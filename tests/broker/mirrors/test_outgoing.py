@@ -15,7 +15,7 @@ from support.processes.confluent import consumer, create_topic, deliver, produce
 from support.waiting import wait_until
 
 import millstream
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 TIMEOUT_S = 60.0

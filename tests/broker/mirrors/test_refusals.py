@@ -17,11 +17,11 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import GROUP_KEY, TRANSACTION_KEY
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
+from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.protocol.messages.metadata import MetadataResponseBroker

@@ -16,9 +16,9 @@ from support.processes.confluent import create_topic, deliver, producer, read_pa
 from support.processes.ports import free_ports
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.mirrors import describe_mirrors
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 TIMEOUT_S = 60.0

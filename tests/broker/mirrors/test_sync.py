@@ -15,11 +15,11 @@ from support.processes.ports import free_ports
 from support.processes.secure_broker import PLAIN_USERS
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ConfigSource
 
 pytestmark = pytest.mark.slow

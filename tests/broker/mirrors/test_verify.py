@@ -16,7 +16,6 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, take
 from support.waiting import wait_until
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import LATEST, commit_offsets
 from millstream.broker.client.records import delete_records
@@ -24,6 +23,7 @@ from millstream.broker.mirrors.settings import parse_settings
 from millstream.broker.mirrors.verify import Verifier
 from millstream.broker.mirrors.verify_compacted import SEARCHED_OFFSETS_MAX
 from millstream.broker.mirrors.verify_records import Cleanup, Comparison, Side, Stretch
+from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 

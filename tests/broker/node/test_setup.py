@@ -19,7 +19,7 @@ from support.processes.ports import free_ports, free_run_of_ports
 from support.processes.secure_broker import SecureBroker
 
 import millstream
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ import jwt
 import pytest
 from support.processes.secure_broker import ALICE, SecureBroker
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 MODULE = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule"

@@ -6,9 +6,9 @@ import ssl
 
 import pytest
 
-from millstream.broker.cli.local_security import LocalSecurity
 from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.security.tls import client_context, server_context
+from millstream.broker.tools.cli.local_security import LocalSecurity
 
 
 @pytest.fixture(scope="module")

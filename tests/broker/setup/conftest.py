@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 
 @pytest.fixture

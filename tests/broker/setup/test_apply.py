@@ -12,8 +12,8 @@ import pytest
 from confluent_kafka.admin import AdminClient, ConfigResource
 from support.processes.broker_process import BrokerProcess
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 
@@ -153,7 +153,7 @@ def test_password_that_cannot_be_compared_stays_and_is_named(apply, broker, topi
 
 def test_other_commands_do_not_load_yaml():
     code = (
-        "import sys; from millstream.broker.cli.app import run; run(['topics', '--help']); "
+        "import sys; from millstream.broker.tools.cli.app import run; run(['topics', '--help']); "
         "assert 'millstream.broker.setup' not in sys.modules; "
         "from millstream.broker.setup import topics_from_variable; topics_from_variable('a:1:1'); "
         "assert 'yaml' not in sys.modules"

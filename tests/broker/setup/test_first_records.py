@@ -15,13 +15,13 @@ import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.connection import CLIENT_ID
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.quotas import alter_quotas
 from millstream.broker.client.resumable_producer import counts_of_leaders, write_once
 from millstream.broker.setup import apply_setup, read_setup
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.records import Record
 
 pytestmark = pytest.mark.slow

@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.broker_process import BrokerProcess
 
-from millstream.broker.cli.app import run
+from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 

@@ -13,9 +13,9 @@ from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Leader, Member, values_of
 
 import millstream
-from millstream.broker.cli.app import run
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import Record, build_batch
 

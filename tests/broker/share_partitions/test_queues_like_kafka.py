@@ -16,11 +16,11 @@ from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Batches, Leader, Member
 from support.toolchains.plain_kafka import PlainKafka
 
-from millstream.broker.cli.app import run
 from millstream.broker.metadata import SHARE_VERSION, FeatureLevelRecord
 from millstream.broker.metadata.records import FORMAT_VERSION, encode_entry
 from millstream.broker.metadata_log.log_storage import _ENTRY, ENTRY
 from millstream.broker.share_coordinator.state_batches import RecordState
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import FeatureUpdateKey, UpdateFeaturesRequest

@@ -12,10 +12,10 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from millstream.broker.bench.cluster import new_client
-from millstream.broker.bench.options import BenchOptions
-from millstream.broker.bench.results import SilentObserver
-from millstream.broker.bench.run import ProduceResult, prepare_topic, run_produce
+from millstream.broker.tools.bench.cluster import new_client
+from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.results import SilentObserver
+from millstream.broker.tools.bench.run import ProduceResult, prepare_topic, run_produce
 from millstream.protocol import ApiKey, ErrorCode, decode, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import decode_request_header, response_header

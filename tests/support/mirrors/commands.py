@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from millstream.broker.cli.app import run
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.mirrors import MirrorStatus, describe_mirror
+from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 from support.mirrors import QUICK, connected
 from support.waiting import wait_until

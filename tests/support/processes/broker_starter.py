@@ -24,8 +24,8 @@ from typing import IO, Any, Protocol
 MESSAGE_BYTES_MAX = 100_000
 # With the handlers, these import nearly everything that a node needs.
 PRELOADED = (
-    "millstream.broker.cli.serve",
-    "millstream.broker.cli.node_log",
+    "millstream.broker.tools.cli.serve",
+    "millstream.broker.tools.cli.node_log",
     "millstream.broker.node.process",
     "uvloop",
 )

@@ -1,0 +1,204 @@
+"""Implementation of `millstream bench`: parses the options, runs the benchmark and writes the results.
+
+Exit codes:
+0  success, and all acknowledged records were read back
+1  the benchmark failed
+2  records were lost, duplicated, out of order or corrupted, or no record was measured
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import signal
+import sys
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass
+from types import FrameType
+from typing import Any
+
+from rich.console import Console
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.text import plain_text
+from millstream.broker.tools.bench.cluster import BenchError
+from millstream.broker.tools.bench.console import Progress, result_table, workers_table
+from millstream.broker.tools.bench.options import LIBRDKAFKA_ONLY, BenchOptions, parse_acks, parse_duration
+from millstream.broker.tools.bench.prometheus import PrometheusGauges
+from millstream.broker.tools.bench.report import write_report
+from millstream.broker.tools.bench.results import BenchResult, Observer, append_csv, write_json
+from millstream.broker.tools.bench.run import client_for, fill_topic, run_benchmark
+from millstream.broker.tools.bench.target import describe_target
+from millstream.broker.tools.bench.topic import CLUSTER_DEFAULT, TopicWishes, topic_for_run
+from millstream.protocol import KafkaError, ProtocolError
+
+SUCCESS, FAILURE, FAULTS_FOUND = 0, 1, 2
+
+
+@dataclass(frozen=True, slots=True)
+class Outputs:
+    """Options about the output, in addition to the result table."""
+
+    csv_output: str | None = None
+    json_output: str | None = None
+    report: str | None = None
+    report_interval_secs: int = 5
+    prometheus_port: int | None = None
+    verbose: bool = False
+    quiet: bool = False
+    as_json: bool = False
+
+
+_OUTPUTS = tuple(field.name for field in dataclasses.fields(Outputs))
+
+
+def execute(arguments: Mapping[str, Any]) -> int:
+    """Run a benchmark. `arguments` are the parameters of `cli.bench`. Returns the exit code."""
+    fields = dict(arguments)
+    try:
+        outputs = Outputs(**{name: fields.pop(name) for name in _OUTPUTS})
+        options = read_options(fields)
+        _require_writable(outputs)
+        wishes = TopicWishes(fields["topic"], fields["partitions"], fields["replication_factor"])
+        result = _run(options, wishes, outputs)
+        _write(result, outputs)
+    except (ClientError, KafkaError, ProtocolError) as error:
+        return _print_error(str(error))
+    except OSError as error:
+        return _print_error(f"cannot write {error.filename or 'the results'}: {error.strerror or error}")
+    return SUCCESS if result.is_clean else FAULTS_FOUND
+
+
+def read_options(arguments: Mapping[str, Any]) -> BenchOptions:
+    # None means "not given": BenchOptions then uses its default, and does not reject the option for the raw client.
+    fields = {name: value for name, value in arguments.items() if value is not None or name not in LIBRDKAFKA_ONLY}
+    # The cluster decides about a size that is not given: see topic.py.
+    defaults = {
+        "topic": BenchOptions.topic,
+        "partitions": max(fields["partitions_per_request"], 1),
+        "replication_factor": CLUSTER_DEFAULT,
+    }
+    fields |= {name: value for name, value in defaults.items() if fields[name] is None}
+    fields["duration_s"] = parse_duration(fields.pop("duration"))
+    fields["warmup_s"] = parse_duration(fields.pop("warmup_duration"))
+    fields["acks"] = parse_acks(fields["acks"])
+    fields["topic_configs"] = _settings(fields.pop("topic_config") or [])
+    fields["headers"] = tuple(fields.pop("header", None) or ())
+    fields["verify"] = fields.pop("validate")
+    return BenchOptions(**fields)
+
+
+def _settings(items: list[str]) -> dict[str, str]:
+    found = {}
+    for item in items:
+        key, separator, value = item.partition("=")
+        if not separator:
+            raise BenchError(f"--topic-config {item}: the value must have the form KEY=VALUE")
+        found[key] = value
+    return found
+
+
+def _run(options: BenchOptions, wishes: TopicWishes, outputs: Outputs) -> BenchResult:
+    """Measure, and print the result. With --json, stdout gets nothing else."""
+    console = Console(highlight=False, markup=False, stderr=outputs.as_json)
+    interrupt = Interrupt()
+    progress = Progress(
+        console,
+        total_s=options.duration_s,
+        warmup_s=0.0 if options.message_count else options.warmup_s,
+        interval_s=1 if outputs.verbose else outputs.report_interval_secs,
+        quiet=outputs.quiet,
+        verbose=outputs.verbose,
+    )
+    with interrupt, progress, ExitStack() as stack:
+        observer: Observer = progress
+        if outputs.prometheus_port is not None:
+            observer = stack.enter_context(PrometheusGauges(outputs.prometheus_port, progress))
+        result = _measure(options, wishes, progress, observer, interrupt.is_set)
+    if outputs.as_json:
+        sys.stdout.write(json.dumps(result.as_json(), indent=2 if sys.stdout.isatty() else None) + "\n")
+        return result
+    console.print(result_table(result))
+    if outputs.verbose:
+        console.print(workers_table(result))
+    return result
+
+
+def _measure(
+    options: BenchOptions, wishes: TopicWishes, progress: Progress, observer: Observer, should_stop: Callable[[], bool]
+) -> BenchResult:
+    with closing(client_for(options)) as client, topic_for_run(client, options, wishes, _say) as topic:
+        chosen = topic.options
+        target = describe_target(client, chosen.topic, is_new=topic.is_new, is_temporary=topic.is_temporary)
+        if topic.is_new and chosen.mode == "consume":
+            progress.on_fill()
+            chosen = fill_topic(client, chosen, should_stop=should_stop)
+        result = run_benchmark(chosen, observer, should_stop=should_stop)
+    result.target = target
+    result.options = dataclasses.replace(
+        chosen,
+        create_topic=options.create_topic,
+        delete_topic_after=options.delete_topic_after,
+        replication_factor=target.replicas if wishes.replicas is None else wishes.replicas,
+    )
+    return result
+
+
+class Interrupt:
+    """Handles Ctrl-C. The first one stops the run early and still shows its results; the second one aborts.
+
+    SIGTERM and SIGHUP abort, too. They raise KeyboardInterrupt, so that the run still removes its topic."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+
+    def is_set(self) -> bool:
+        return self._is_set
+
+    def __enter__(self) -> None:
+        self._previous_handler = signal.signal(signal.SIGINT, self._on_signal)
+        # With nohup, SIGHUP is ignored.
+        self._ending = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is signal.SIG_DFL]
+        for number in self._ending:
+            signal.signal(number, signal.default_int_handler)
+
+    def __exit__(self, *exception: object) -> None:
+        for number in self._ending:
+            signal.signal(number, signal.SIG_DFL)
+        signal.signal(signal.SIGINT, self._previous_handler)
+
+    def _on_signal(self, number: int, frame: FrameType | None) -> None:
+        self._is_set = True
+        signal.signal(signal.SIGINT, self._previous_handler)
+        sys.stderr.write("millstream: stopping; the results follow. Press Ctrl-C again to abort.\n")
+
+
+def _require_writable(outputs: Outputs) -> None:
+    """Check that the output files can be written, before a run that may take hours."""
+    for path in filter(None, (outputs.csv_output, outputs.json_output)):
+        with open(path, "a"):
+            pass
+    if outputs.report:
+        os.makedirs(outputs.report, exist_ok=True)
+
+
+def _write(result: BenchResult, outputs: Outputs) -> None:
+    if outputs.csv_output:
+        append_csv(outputs.csv_output, result)
+    if outputs.json_output:
+        write_json(outputs.json_output, result)
+    if outputs.report:
+        path = write_report(outputs.report, [("this run", result)])
+        (sys.stderr if outputs.as_json else sys.stdout).write(f"{plain_text(path)}\n")
+
+
+def _print_error(message: str) -> int:
+    _say(message)
+    return FAILURE
+
+
+def _say(message: str) -> None:
+    with suppress(OSError):  # the terminal may be closed
+        sys.stderr.write(f"millstream: {plain_text(message)}\n")

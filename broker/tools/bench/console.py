@@ -1,0 +1,248 @@
+"""Terminal output of `millstream bench`: progress during the run, and the result table."""
+
+from __future__ import annotations
+
+from rich.console import Console, Group, RenderableType
+from rich.live import Live
+from rich.table import Table
+from rich.text import Text
+
+from millstream import __version__
+from millstream.broker.text import count_text
+from millstream.broker.tools.bench.load import Second
+from millstream.broker.tools.bench.options import BenchOptions
+from millstream.broker.tools.bench.results import MEBIBYTE, BenchResult
+from millstream.broker.tools.bench.target import Target
+from millstream.protocol import IS_COMPILED, ErrorCode
+
+
+def duration_text(value_us: float) -> str:
+    if value_us >= 1_000_000:
+        return f"{value_us / 1_000_000:.2f} s"
+    return f"{value_us / 1000:.2f} ms" if value_us >= 1000 else f"{value_us:.0f} µs"
+
+
+def error_name(name: str) -> str:
+    """The name of an error in `BenchResult.errors`: these are keyed by error code number, or by a message."""
+    return ErrorCode(int(name)).name if name.lstrip("-").isdigit() else name
+
+
+class Progress:
+    """Shows the progress of a run: one line that is updated on a terminal, else a new line every `interval_s`."""
+
+    def __init__(
+        self,
+        console: Console,
+        *,
+        total_s: float,
+        warmup_s: float,
+        interval_s: float,
+        quiet: bool,
+        verbose: bool = False,
+    ) -> None:
+        self._console = console
+        self._total_s = total_s
+        self._warmup_s = warmup_s
+        self._interval_s = interval_s
+        self._quiet = quiet
+        self._verbose = verbose
+        self._last_line_s = 0.0
+        self._failed = 0
+        self._live = Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
+
+    def __enter__(self) -> Progress:
+        if self._live is not None and not self._quiet:
+            self._live.start()
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        if self._live is not None:
+            self._live.stop()
+
+    def say(self, message: str) -> None:
+        if self._quiet:
+            return
+        if self._live is not None:
+            self._live.update(Text(message, style="dim"))
+        else:
+            self._console.print(message, highlight=False)
+
+    def on_plan(self, lines: list[str]) -> None:
+        if self._verbose:
+            for line in lines:
+                self._console.print(line, highlight=False, soft_wrap=True)
+
+    def on_fill(self) -> None:
+        self.say("Writing the records to read.")
+        self._warmup_s = 0.0  # each of them is read once
+
+    def on_start(self) -> None:
+        self.say(f"Warming up for {self._warmup_s:g} s." if self._warmup_s else "Running.")
+
+    def on_verify(self, records: int) -> None:
+        if self._live is not None:
+            self.say(f"Checking for lost records: {records:,} read back.")
+
+    def on_second(self, second: Second) -> None:
+        self._failed += second.failed
+        if self._quiet or not second.elapsed_s:
+            return
+        line = (
+            f"{second.at_s:5.0f}/{self._total_s:.0f} s  Rate: {second.records / second.elapsed_s:,.0f} msg/s | "
+            f"{second.bytes / second.elapsed_s / MEBIBYTE:,.1f} MB/s | "
+            f"p50: {duration_text(second.p50_us)} | "
+            f"p99: {duration_text(second.p99_us)} | errors: {self._failed:,}"
+        )
+        if self._live is not None:
+            self._live.update(Text(line))
+        elif second.at_s - self._last_line_s >= self._interval_s - 0.5:
+            self._last_line_s = second.at_s
+            self._console.print(line, highlight=False, soft_wrap=True)
+
+
+def result_table(result: BenchResult) -> RenderableType:
+    """What was measured, then the figures, then errors and warnings."""
+    table = Table(box=None, show_header=False, pad_edge=False)
+    table.add_column(style="bold", no_wrap=True)
+    table.add_column(overflow="fold")
+    for name, value in setup_rows(result):
+        table.add_row(name, Text(value))
+    table.add_row()
+    _add_figures(table, result)
+    _add_verification(table, result)
+    generator = f"{result.generator_cpu_share:.0%} of a core"
+    if result.generator_us_per_request:
+        generator += f", {result.generator_us_per_request:.1f} µs per request"
+    table.add_row("Generator CPU", generator)
+    lines: list[RenderableType] = [table]
+    lines += [Text(f"{error_name(name)}: {count:,}", style="red") for name, count in result.errors.items()]
+    lines += [Text(f"warning: {warning}", style="yellow") for warning in result.warnings]
+    if result.verification is not None:
+        lines += [Text(example, style="red") for example in result.verification.examples]
+    return Group(*lines)
+
+
+def setup_rows(result: BenchResult) -> list[tuple[str, str]]:
+    """What was measured: all that a reader needs to compare the figures with others."""
+    options, target = result.options, result.target
+    rows = [("Version", f"millstream bench {__version__} (compiled: {'yes' if IS_COMPILED else 'no'})")]
+    if target is not None:
+        rows += [("Brokers", _brokers_text(target)), ("Topic", _topic_text(options, target))]
+    if options.mode not in ("consume", "metadata"):
+        rows.append(("Acks", _acks_text(options, target)))
+        if target is not None:
+            rows.append(("Durability", target.durability))
+    if options.mode != "metadata":
+        rows.append(("Records", _records_text(result)))
+    return [*rows, ("Mode", f"{options.mode} ({options.client})"), ("Load", load_text(options))]
+
+
+def _brokers_text(target: Target) -> str:
+    kind = {True: "Millstream", False: "not Millstream", None: ""}[target.is_millstream]
+    version = f"metadata.version {target.metadata_version}" if target.metadata_version else "version unknown"
+    text = f"{target.brokers} ({', '.join(filter(None, [kind, version]))})"
+    return text if target.leaders == target.brokers else f"{text}, with leaders on only {target.leaders}"
+
+
+def _topic_text(options: BenchOptions, target: Target) -> str:
+    parts = [count_text(target.partitions, "partition"), count_text(target.replicas, "replica")]
+    if target.topic_is_new:
+        parts += [f"{key}={value}" for key, value in options.topic_configs.items()]
+    return f"{', '.join(parts)} ({'temporary' if target.topic_is_temporary else options.topic})"
+
+
+def _acks_text(options: BenchOptions, target: Target | None) -> str:
+    if options.acks == 0:
+        return "acks=0: not acknowledged"
+    if options.acks == 1:
+        return "acks=1: only the leader" if target and target.replicas > 1 else "acks=1"
+    minimum = target and target.min_insync_replicas
+    return f"acks=all, min.insync.replicas={minimum}" if minimum else "acks=all"
+
+
+def _records_text(result: BenchResult) -> str:
+    options = result.options
+    if options.mode == "consume":
+        return f"{result.total_bytes // max(result.total_messages, 1):,} B on average, as fetched"
+    payload = options.payload
+    kind = "lines of a file" if payload.file else payload.pattern
+    parts = [f"{payload.mean_size:,} B{' on average' if payload.varies else ''}", kind]
+    parts.append("not compressed" if options.compression == "none" else options.compression)
+    if options.headers:
+        parts.append(count_text(len(options.headers), "header"))
+    if options.idempotent:
+        parts.append("idempotent")
+    if options.client == "librdkafka":
+        parts.append(f"linger.ms={options.linger_ms}, batch.size={options.batch_size}")
+    elif options.partitions_per_request > 1:
+        parts.append(f"{options.records_per_request:,} × {options.partitions_per_request} partitions per request")
+    else:
+        parts.append(f"{options.records_per_request:,} per request")
+    return ", ".join(parts)
+
+
+def _add_figures(table: Table, result: BenchResult) -> None:
+    options = result.options
+    table.add_row("Measured", f"{result.duration_secs:.3f} s")
+    table.add_row("Messages", f"{result.total_messages:,}")
+    table.add_row("Failed", f"{result.failed_messages:,}")
+    table.add_row("Message rate", f"{result.throughput_msg_per_sec:,.0f} msg/s")
+    if abs(result.requests_per_sec - result.throughput_msg_per_sec) > 1:
+        # The consumer of librdkafka does not report its number of requests.
+        table.add_row("Requests", f"{result.requests_per_sec:,.0f} req/s" if result.requests_per_sec else "not counted")
+    if options.mode != "metadata":
+        table.add_row("Bandwidth", f"{result.throughput_bytes_per_sec / MEBIBYTE:,.2f} MB/s")
+    if not result.distribution:
+        table.add_row("Latency", "not measured")
+    # With acks=0 there is no response, so the time is taken when the request was sent.
+    until = " until sent" if options.mode == "produce" and not options.acks else ""
+    for name, value in result.latency_us.items() if result.distribution else ():
+        table.add_row(f"Latency {'p99.9' if name == 'p999' else name}", duration_text(value) + until)
+    for name, value in result.extra.items():
+        table.add_row(name.replace("_", " ").capitalize(), str(value))
+
+
+def load_text(options: BenchOptions) -> str:
+    """The concurrency of the load, for example "64 connections × 1 in flight"."""
+    consumers = f"{options.consumers:,} {'consumer' if options.consumers == 1 else 'consumers'}"
+    if options.mode == "consume":
+        return f"{consumers}, each reads all" if options.fan_out else consumers
+    if options.mode == "metadata":
+        return f"{count_text(options.concurrency, 'client')}, {options.metadata_step}"
+    if options.client == "librdkafka":
+        text = f"{options.concurrency * options.in_flight:,} records in flight"
+    else:
+        text = f"{count_text(options.concurrency, 'connection')} × {options.in_flight} in flight"
+    if options.processes > 1:
+        text += f", {options.processes} processes"
+    if options.rate_limit:
+        text += f", {options.rate_limit:g} msg/s open loop"
+    return text if options.mode == "produce" else f"{text}, {consumers}"
+
+
+def workers_table(result: BenchResult) -> RenderableType:
+    """The CPU use of each load generator process, as shares of the time."""
+    table = Table("process", "CPU", "CPU of main thread", "waiting for a CPU", box=None, pad_edge=False)
+    for number, found in enumerate(result.workers):
+        shares = (found[name] for name in ("cpu_share", "loop_share", "starved_share"))
+        table.add_row(str(number + 1), *(f"{share:.0%}" for share in shares))
+    return table
+
+
+def _add_verification(table: Table, result: BenchResult) -> None:
+    found = result.verification
+    if found is None:
+        if result.options.mode in ("produce", "soak"):
+            table.add_row("Read back", "no (--no-validate)")
+        return
+    if found.read_back != found.acknowledged:
+        table.add_row("Read back", f"{found.read_back:,} of {found.acknowledged:,} acknowledged records")
+    elif found.acknowledged:
+        table.add_row("Read back", "every acknowledged record")
+    for name in ("lost", "duplicated", "out_of_order", "corrupted"):
+        value = getattr(found, name)
+        table.add_row(name.replace("_", " ").capitalize(), Text(f"{value:,}", style="red bold" if value else "green"))
+    if found.unacknowledged:
+        table.add_row(
+            "Not acknowledged", f"{found.unacknowledged:,}, of which {found.unacknowledged_found:,} are stored"
+        )

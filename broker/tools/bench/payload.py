@@ -1,0 +1,219 @@
+"""Records of a benchmark. Each batch contains an identity, so that it is recognised when it is read back.
+
+If all values have the same size, the value of a batch's first record starts with the identity. Events and the lines of
+a file stay as they are: there, the identity is the last header of the last record, and so the end of the batch.
+
+    position  bytes
+    0         4      connection id: upper 16 bits random for each run, lower 16 bits the number of the connection
+    4         4      number of the request on that connection, from 0
+    8         8      send time (CLOCK_MONOTONIC in ns); in an open loop, the time at which the request was due
+
+One identity per batch is enough, because a broker stores a batch completely or not at all.
+"""
+
+from __future__ import annotations
+
+import os
+import random
+import struct
+from dataclasses import dataclass
+from functools import lru_cache
+
+from millstream.broker.tools.bench.cluster import BenchError
+from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
+from millstream.protocol.records import (
+    Buffer,
+    Compression,
+    Header,
+    Record,
+    build_batch,
+    read_batch_header,
+    read_records,
+)
+
+IDENTITY = struct.Struct(">IIq")
+IDENTITY_BYTES = IDENTITY.size
+IDENTITY_HEADER = "bench-id"
+# What precedes the identity in such a header: the name, and the size of the value as a varint.
+_BEFORE_IDENTITY = IDENTITY_HEADER.encode() + bytes([2 * IDENTITY_BYTES])
+
+KEY_PATTERNS = ("random", "sequential", "fixed")
+PAYLOAD_PATTERNS = ("random", "zeros", "text", "events")
+KEY_BYTES = 16
+
+# The number of distinct events. Requests are prepared before the run, so the records then repeat.
+EVENTS_MAX = 4096
+LINES_MAX = 20_000
+FILE_BYTES_MAX = 16 << 20
+# The timestamps of events and lines advance by a millisecond after these many records.
+_RECORDS_PER_MS = 20
+
+# Marks the position of the identity in an encoded batch. Random, so that it occurs nowhere else.
+_PLACEHOLDER = os.urandom(IDENTITY_BYTES)
+
+_WORDS = (
+    "the broker keeps a log of records in order and a reader follows it from any offset on",
+    "while leaders and replicas agree about what is committed",
+    "so that nothing which was acknowledged is ever lost",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Payload:
+    """What the records contain. With a `file`, its lines are the values. `headers` have the form NAME=VALUE."""
+
+    size: int
+    pattern: str = "random"
+    key_pattern: str = "random"
+    file: str = ""
+    headers: tuple[str, ...] = ()
+
+    @property
+    def varies(self) -> bool:
+        """Whether the values are events or lines. They have different sizes, and no room for an identity."""
+        return bool(self.file) or self.pattern == "events"
+
+    @property
+    def distinct_count(self) -> int:
+        """After how many records the values repeat, if they vary. Raises BenchError if the file is unusable."""
+        return len(read_lines(self.file)) if self.file else EVENTS_MAX
+
+    @property
+    def mean_size(self) -> int:
+        """The mean size of a value."""
+        if self.file:
+            return round(sum(map(len, read_lines(self.file))) / self.distinct_count)
+        return EVENT_BYTES if self.varies else self.size
+
+    def record(self, number: int) -> tuple[bytes | None, bytes, list[Header]]:
+        """Key, value and headers."""
+        headers: list[Header] = [
+            (name, os.fsencode(value)) for name, _, value in (header.partition("=") for header in self.headers)
+        ]
+        if self.pattern == "events":
+            uuid, value, own_headers = _event(number % EVENTS_MAX)
+            key = uuid if self.key_pattern == "random" else make_key(self.key_pattern, number)
+            return key, value, own_headers + headers
+        if self.file:
+            lines = read_lines(self.file)
+            return make_key(self.key_pattern, number), lines[number % len(lines)], headers
+        return make_key(self.key_pattern, number), make_value(self.pattern, self.size, seed=number), headers
+
+
+_event = lru_cache(EVENTS_MAX)(make_event)
+
+
+@lru_cache(1)
+def read_lines(path: str) -> list[bytes]:
+    """The first lines of a file that are not empty, up to LINES_MAX and FILE_BYTES_MAX. Raises BenchError."""
+    if os.path.exists(path) and not os.path.isfile(path):
+        raise BenchError(f"--payload-file {path} must be a regular file, because each load generator process reads it")
+    try:
+        with open(path, "rb") as file:
+            content = file.read(FILE_BYTES_MAX + 1)
+    except OSError as error:
+        raise BenchError(f"cannot read --payload-file {path}: {error.strerror or error}") from None
+    if len(content) > FILE_BYTES_MAX:
+        content = content.rpartition(b"\n")[0]
+    lines = [value for line in content.split(b"\n") if (value := line.removesuffix(b"\r"))]
+    if not lines:
+        raise BenchError(f"--payload-file {path} has no line of 1 to {FILE_BYTES_MAX:,} bytes at its beginning")
+    return lines[:LINES_MAX]
+
+
+def make_value(pattern: str, size: int, *, seed: int) -> bytes:
+    """A record's value. `random` does not compress, `text` compresses to about a third, `zeros` to almost nothing."""
+    if pattern == "zeros":
+        return bytes(size)
+    rng = random.Random(seed)
+    if pattern == "random":
+        return rng.randbytes(size)
+    text = ""
+    while len(text) < size:
+        text += rng.choice(_WORDS) + " "
+    return text[:size].encode()
+
+
+def make_key(pattern: str, number: int) -> bytes | None:
+    if pattern == "fixed":
+        return b"benchmark-key"
+    if pattern == "sequential":
+        return b"key-%012d" % number
+    return random.Random(number).randbytes(KEY_BYTES // 2).hex().encode()
+
+
+class PreparedBatch:
+    """An encoded record batch, the position of the identity in it, and the total size of its values."""
+
+    def __init__(
+        self,
+        payload: Payload,
+        *,
+        record_count: int,
+        compression: Compression,
+        now_ms: int,
+        seed: int,
+        producer_id: int = -1,
+        producer_epoch: int = -1,
+    ) -> None:
+        """Batches with consecutive `seed` have consecutive records."""
+        records = []
+        for index in range(record_count):
+            timestamp = now_ms + index // _RECORDS_PER_MS if payload.varies else now_ms
+            records.append(Record(index, timestamp, *payload.record(seed * record_count + index)))
+        if not payload.varies:
+            assert payload.size >= IDENTITY_BYTES, "the identity must fit into a value"
+            records[0].value = _PLACEHOLDER + (records[0].value or b"")[IDENTITY_BYTES:]
+        elif producer_id < 0:
+            records[-1].headers.append((IDENTITY_HEADER, _PLACEHOLDER))
+        self.record_count = record_count
+        self.value_bytes = sum([len(record.value or b"") for record in records])
+        self.data = build_batch(
+            records,
+            compression=compression,
+            producer_id=producer_id,
+            producer_epoch=producer_epoch,
+            base_sequence=0 if producer_id >= 0 else -1,
+        )
+        # With a producer id, the base sequence in the batch header identifies the batch.
+        self.identity_at = -1 if producer_id >= 0 else self.data.find(_PLACEHOLDER)
+        assert producer_id >= 0 or self.identity_at > 0, "a compressed batch needs a producer id"
+
+
+def identity_of(value: bytes | None, headers: list[Header] | None) -> tuple[int, int, int] | None:
+    """(connection id, request number, send time) of a record. None if it has no room for them."""
+    if headers and headers[-1][0] == IDENTITY_HEADER:
+        value = headers[-1][1]
+    return IDENTITY.unpack_from(value) if value and len(value) >= IDENTITY_BYTES else None
+
+
+def is_compressed(buffer: Buffer, start: int) -> bool:
+    """Whether the attributes of the batch at `start` name a codec."""
+    return bool(buffer[start + 22] & 7)
+
+
+class IdentityReader:
+    """Reads the identities of prepared batches.
+
+    In a value, their position is the same in all batches of equal size, so only the first of these is decoded."""
+
+    def __init__(self) -> None:
+        self._size = -1
+        self._identity_at = -1
+
+    def read(self, buffer: Buffer, start: int, end: int) -> tuple[int, int, int] | None:
+        """The identity of the batch in `buffer[start:end]`, as `identity_of` returns it."""
+        at = end - IDENTITY_BYTES
+        is_plain = not is_compressed(buffer, start)
+        if is_plain and buffer[at - len(_BEFORE_IDENTITY) : at] == _BEFORE_IDENTITY:
+            return IDENTITY.unpack_from(buffer, at)
+        if is_plain and end - start == self._size:
+            return IDENTITY.unpack_from(buffer, start + self._identity_at)
+        batch = bytes(buffer[start:end])
+        records = read_records(batch, 0, read_batch_header(batch), decompressed_bytes_max=1 << 30)
+        if not records:
+            return None
+        found = identity_of(records[0].value, records[-1].headers)
+        if found is not None and is_plain:
+            self._size, self._identity_at = end - start, batch.find(IDENTITY.pack(*found))
+        return found

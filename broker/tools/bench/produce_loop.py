@@ -1,0 +1,351 @@
+"""Hot loop of a produce worker: one thread, non-blocking sockets and epoll, or poll.
+
+closed loop   every connection keeps `in_flight` requests in flight; latency is measured from the send
+open loop     requests are due at fixed times, whether or not the broker keeps up; latency is measured from the time a
+              request was due, even if no connection was free then
+acks=0        there are no responses; a request is complete when the socket has accepted it
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable
+
+from millstream.broker.tools.bench.poller import READABLE, WRITABLE, new_poller, poll_precisely
+from millstream.broker.tools.bench.produce_connection import ProduceConnection
+from millstream.broker.tools.bench.produce_frames import CORRELATION_ID_MAX, ProduceResponseFormat
+from millstream.broker.tools.bench.reconnect import MOVED, Reconnector
+from millstream.broker.tools.bench.window import NS_PER_S, Gaps, Tally, Window, overdue
+
+_READ_BYTES = 1 << 16
+_SENDS_AT_ONCE = 64  # with acks=0: requests on one connection before the loop continues with the next one
+_IN, _OUT = READABLE, WRITABLE
+_IDLE_WAIT_S = 0.05  # maximum delay of ticks and reconnects while no events arrive
+
+now_ns = time.monotonic_ns
+
+
+class ProduceLoop:
+    """Sends requests for the time of a `Window`. `on_tick` receives the counts of each interval."""
+
+    def __init__(
+        self,
+        connections: list[ProduceConnection],
+        response: ProduceResponseFormat | None,
+        *,
+        in_flight: int,
+        rate_per_s: float,
+        request_limit: int,
+        timeout_s: float,
+        reconnector: Reconnector[ProduceConnection],
+        on_tick: Callable[[Tally], None],
+    ) -> None:
+        """`response` is None with acks=0.
+
+        A connection that receives no response for `timeout_s` is closed. `run` waits for the last responses equally
+        long.
+        """
+        self.connections = connections
+        self.response = response
+        self.in_flight = in_flight
+        self.interval_ns = NS_PER_S / rate_per_s if rate_per_s else 0.0
+        self.requests_left = request_limit or (1 << 62)
+        self.timeout_ns = round(timeout_s * NS_PER_S)
+        self.on_tick = on_tick
+        self.errors: dict[str, int] = {}
+        self._reconnector = reconnector
+        self._poller = new_poller()
+        self._by_fd: dict[int, ProduceConnection] = {}
+        self._free: deque[ProduceConnection] = deque()
+        self._in_flight_total = 0
+        self._acknowledged = 0  # number of acknowledgements in this tally that `gaps` has been notified of
+        self.overdue = 0  # open loop: requests that were due before the end, but never sent
+
+    def run(self, window: Window) -> None:
+        self._window = window
+        while (wait := window.start_ns - now_ns()) > 0:
+            time.sleep(wait / NS_PER_S)
+        self._tally = Tally(window.start_ns, window)
+        self.gaps = Gaps(window.start_ns)
+        self._boundary = window.next_boundary(window.start_ns)
+        self._due = float(window.start_ns)
+        self._sending = True
+        for connection in self.connections:
+            self._register(connection)
+        self._loop()
+        if self.interval_ns and self.requests_left > 0:
+            self.overdue = overdue(self._due, self.interval_ns, window)
+        self._tick(now_ns())
+        for connection in self.connections:
+            connection.give_up()
+        self.gaps.note(min(now_ns(), window.end_ns))
+
+    def _loop(self) -> None:
+        """Run until the window is over and all responses have arrived, or the request timeout has passed."""
+        poll, by_fd, gaps = self._poller.poll, self._by_fd, self.gaps
+        response_bytes = self.response.size_bytes if self.response else -1
+        closed = not self.interval_ns
+        while self._sending or self._in_flight_total:
+            events = poll(_IDLE_WAIT_S) if not self.interval_ns else self._poll_until_due()
+            now = now_ns()
+            if now >= self._boundary and not self._tick(now):
+                return
+            for fd, event in events:
+                connection = by_fd.get(fd)
+                if connection is None:
+                    continue  # closed while earlier events were handled
+                if event != _IN:
+                    self._handle_other_event(connection, event)
+                    continue
+                try:
+                    data = connection.recv(_READ_BYTES)
+                except BlockingIOError:
+                    continue  # TLS: a message without data
+                except OSError as error:
+                    self._disconnect(connection, _reason(error))
+                    continue
+                if len(data) == response_bytes and not connection.received:
+                    if closed:
+                        self._handle_response_fast(connection, data)
+                    else:
+                        self._handle_response(connection, data, 0)
+                        self._release(connection, 1)
+                else:
+                    self._handle_partial_data(connection, data)
+            if len(self._tally.latencies_us) != self._acknowledged:
+                self._acknowledged = len(self._tally.latencies_us)
+                gaps.note(now)
+            if self.interval_ns:
+                self._send_due()
+            if self._reconnector and self._sending:
+                for connection in self._reconnector.connected(now):
+                    self._register(connection)
+
+    def _tick(self, now: int) -> bool:
+        """Report the tally and start a new one. Returns False when the loop must end, even without all responses."""
+        self._tally.to_ns = now
+        self.on_tick(self._tally)
+        self._tally = Tally(now, self._window)
+        self._acknowledged = 0
+        self._boundary = self._window.next_boundary(now)
+        if now >= self._window.end_ns:
+            self._sending = False
+        for connection in [c for c in self._by_fd.values() if c.sent_at and now - c.sent_at[0] > self.timeout_ns]:
+            self._disconnect(connection, "request timed out")
+        return now < self._window.end_ns + self.timeout_ns
+
+    # --- responses -------------------------------------------------------------------------------------
+
+    def _handle_response(self, connection: ProduceConnection, data: bytes, position: int) -> None:
+        response = self.response
+        assert response is not None, "there are no responses with acks=0"
+        fields, sequence = response.unpack_from(data, position), connection.answered
+        if fields[0] != response.size_field:
+            self._disconnect(connection, "response of unexpected length")
+            return
+        if fields[1] != sequence & CORRELATION_ID_MAX:
+            # Responses must arrive in the order of the requests.
+            self._disconnect(connection, "wrong correlation id")
+            return
+        connection.answered = sequence + 1
+        self._in_flight_total -= 1
+        sent_at = connection.sent_at.popleft()
+        if fields[2:] == response.no_errors:
+            self._tally.latencies_us.append((now_ns() - sent_at) // 1000)
+        else:
+            self._count_failure(connection, sequence, fields[2:])
+
+    def _count_failure(self, connection: ProduceConnection, sequence: int, codes: tuple[int, ...]) -> None:
+        connection.failed[sequence] = codes
+        self._tally.failed += 1
+        for code in filter(None, codes):
+            self._count_error(str(code))
+        # With a producer id, the broker would reject all later requests because of the gap in the sequence numbers.
+        if connection.producers or not MOVED.isdisjoint(codes):
+            self._disconnect(connection, "")
+
+    def _count_error(self, name: str) -> None:
+        self.errors[name] = self.errors.get(name, 0) + 1
+
+    def _handle_response_fast(self, connection: ProduceConnection, data: bytes) -> None:
+        """Fast path of the closed loop: handles one complete response and sends the next request.
+
+        It does the same as `_handle_response`, `_start_request` and `_send`, without their calls.
+        """
+        response = self.response
+        fields = response.unpack_from(data)  # type: ignore[union-attr]
+        sequence = connection.answered
+        if (
+            fields[1] != sequence & CORRELATION_ID_MAX
+            or fields[2:] != response.no_errors  # type: ignore[union-attr]
+            or connection.unsent is not None
+            or not self._sending
+            or self.requests_left <= 1
+        ):
+            self._handle_response(connection, data, 0)
+            self._release(connection, 1)
+            return
+        connection.answered = sequence + 1
+        self.requests_left -= 1
+        sent_at = connection.sent_at
+        now = now_ns()
+        self._tally.latencies_us.append((now - sent_at.popleft()) // 1000)
+        sent_at.append(now)
+        frame = connection.frame
+        sequence = connection.sent
+        connection.sent = sequence + 1
+        frame.patch(sequence, now)
+        try:
+            done = connection.send(frame.buffer)
+        except BlockingIOError:
+            done = 0
+        except OSError as error:
+            self._disconnect(connection, _reason(error))
+            return
+        if done != frame.size_bytes:
+            connection.unsent = memoryview(frame.buffer)[done:]
+            self._poller.modify(connection.fd, _IN | _OUT)
+
+    def _handle_partial_data(self, connection: ProduceConnection, data: bytes) -> None:
+        """Handle data that is not exactly one response: a part of one, or several."""
+        if not data:
+            self._disconnect(connection, "closed by the broker")
+            return
+        assert self.response is not None, "there are no responses with acks=0"
+        data = connection.received + data
+        size, position, count = self.response.size_bytes, 0, 0
+        while len(data) - position >= size and connection.fd in self._by_fd:
+            self._handle_response(connection, data, position)
+            position += size
+            count += 1
+        connection.received = data[position:]
+        if not self.response.may_begin(connection.received):
+            self._disconnect(connection, "response of unexpected length")
+        self._release(connection, count)
+
+    # --- requests --------------------------------------------------------------------------------------
+
+    def _register(self, connection: ProduceConnection) -> None:
+        self._by_fd[connection.fd] = connection
+        if self.response is None and not self.interval_ns:
+            self._poller.register(connection.fd, _IN | _OUT)
+            return
+        self._poller.register(connection.fd, _IN)
+        self._release(connection, self.in_flight)
+
+    def _release(self, connection: ProduceConnection, count: int) -> None:
+        """Allow `count` more requests in flight on this connection. A closed loop sends them immediately."""
+        if connection.fd not in self._by_fd:
+            return
+        if self.interval_ns:
+            self._free.extend((connection,) * count)
+            return
+        for _ in range(count):
+            if not self._sending or connection.fd not in self._by_fd:
+                return
+            self._start_request(connection, now_ns())
+
+    def _start_request(self, connection: ProduceConnection, sent_at: int) -> None:
+        self.requests_left -= 1
+        if not self.requests_left:
+            self._sending = False
+        self._in_flight_total += 1
+        connection.sent_at.append(sent_at)
+        if connection.unsent is None:
+            self._send(connection)
+
+    def _send(self, connection: ProduceConnection) -> None:
+        """Send the next request of the connection. No earlier request may be partly unsent."""
+        sequence = connection.sent
+        frame = connection.frame
+        frame.patch(sequence, connection.sent_at[sequence - connection.answered])
+        connection.sent = sequence + 1
+        buffer = frame.buffer
+        try:
+            done = connection.send(buffer)
+        except BlockingIOError:
+            done = 0
+        except OSError as error:
+            self._disconnect(connection, _reason(error))
+            return
+        if done != len(buffer):
+            connection.unsent = memoryview(buffer)[done:]
+            self._poller.modify(connection.fd, _IN | _OUT)
+        elif self.response is None:
+            self._complete_unacknowledged(connection)
+
+    def _send_rest(self, connection: ProduceConnection) -> None:
+        rest = connection.unsent
+        assert rest is not None, "a request is partly sent"
+        try:
+            rest = rest[connection.send(rest) :]
+        except BlockingIOError:
+            return
+        except OSError as error:
+            self._disconnect(connection, _reason(error))
+            return
+        connection.unsent = rest or None
+        if rest:
+            return
+        if self.response is None:
+            self._complete_unacknowledged(connection)
+        if self.response is not None or self.interval_ns:
+            self._poller.modify(connection.fd, _IN)
+        while connection.unsent is None and connection.sent - connection.answered < len(connection.sent_at):
+            self._send(connection)
+
+    def _complete_unacknowledged(self, connection: ProduceConnection) -> None:
+        """Count a request as complete. With acks=0, it is complete when it was sent."""
+        connection.answered += 1
+        self._in_flight_total -= 1
+        self._tally.latencies_us.append((now_ns() - connection.sent_at.popleft()) // 1000)
+        if self.interval_ns:
+            self._free.append(connection)
+
+    # --- open loop -------------------------------------------------------------------------------------
+
+    def _poll_until_due(self) -> list[tuple[int, int]]:
+        """Wait for events, but no longer than until the next request is due."""
+        wait_s = (self._due - now_ns()) / NS_PER_S if self._free and self._sending else _IDLE_WAIT_S
+        return poll_precisely(self._poller, min(wait_s, _IDLE_WAIT_S))
+
+    def _send_due(self) -> None:
+        """Send all requests that are due, each on the next free connection."""
+        now = now_ns()
+        while self._due <= now and self._free and self._sending:
+            connection = self._free.popleft()
+            if connection.fd in self._by_fd:
+                due, self._due = int(self._due), self._due + self.interval_ns
+                self._start_request(connection, due)
+
+    # --- other events ----------------------------------------------------------------------------------
+
+    def _handle_other_event(self, connection: ProduceConnection, event: int) -> None:
+        if not event & _OUT:
+            self._disconnect(connection, "reset by the broker")
+        elif connection.unsent is not None:
+            self._send_rest(connection)
+        elif self.response is None:
+            for _ in range(_SENDS_AT_ONCE):
+                if connection.unsent is not None or not self._sending or connection.fd not in self._by_fd:
+                    return
+                self._start_request(connection, now_ns())
+
+    def _disconnect(self, connection: ProduceConnection, reason: str) -> None:
+        """Close the connection and let it reconnect to the leader. An empty `reason` is not counted as an error."""
+        if connection.fd not in self._by_fd:
+            return
+        del self._by_fd[connection.fd]
+        self._poller.unregister(connection.fd)
+        if reason:
+            self._count_error(f"connection lost: {reason}")
+        given_up = connection.give_up()
+        self._in_flight_total -= given_up
+        self._tally.failed += given_up
+        self._free = deque(free for free in self._free if free is not connection)
+        self._reconnector.lost(connection)
+
+
+def _reason(error: OSError) -> str:
+    return error.strerror or str(error)

@@ -1,0 +1,69 @@
+"""Messages between the benchmark and its worker processes: JSON objects, one per line, on stdin and stdout.
+
+to the worker      a WorkerSpec; then, when all workers are ready, {"start_ns": …}
+from the worker    {"kind": "ready"}, then {"kind": "tick", …} every second, and finally {"kind": "result", …}
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+from dataclasses import dataclass, field
+from typing import Any
+
+from millstream.broker.tools.bench.payload import Payload
+
+
+@dataclass(kw_only=True)
+class ConnectionPlan:
+    """One connection of a worker: its broker and partitions."""
+
+    connection_id: int
+    host: str
+    port: int
+    partitions: list[int]
+    producer_id: int = -1
+    producer_epoch: int = -1
+    start_offsets: dict[int, int] = field(default_factory=dict)  # consumers only
+    record_limit: int = 0  # consumers only; 0: no limit
+
+
+@dataclass(kw_only=True)
+class WorkerSpec:
+    kind: str  # produce, consume, librdkafka-produce or librdkafka-consume
+    bootstrap_servers: str
+    topic: str
+    plans: list[ConnectionPlan]
+    in_flight: int
+    warmup_s: float
+    duration_s: float
+    rate_per_s: float  # requests per second of this worker; 0: closed loop
+    request_limit: int  # 0: no limit; for librdkafka-consume, the number of records
+    acks: int
+    request_timeout_ms: int
+    payload: Payload
+    concurrency: int  # connections of all workers
+    records_per_request: int
+    compression: str
+    seed: int
+    fetch_bytes_max: int = 8 << 20
+    fetch_wait_max_ms: int = 500
+    read_committed: bool = False
+    timestamps: bool = False  # consumers only: measure the latency from the send time in the records
+    command_config: str = ""  # file with the settings for TLS and the login
+    client_settings: dict[str, Any] = field(default_factory=dict)  # for librdkafka
+
+    def to_json(self) -> str:
+        return json.dumps(dataclasses.asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> WorkerSpec:
+        fields: dict[str, Any] = json.loads(text)
+        fields["plans"] = [
+            ConnectionPlan(
+                **{**plan, "start_offsets": {int(key): value for key, value in plan["start_offsets"].items()}}
+            )
+            for plan in fields["plans"]
+        ]
+        fields["payload"] = Payload(**{**fields["payload"], "headers": tuple(fields["payload"]["headers"])})
+        return cls(**fields)

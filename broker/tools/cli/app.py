@@ -1,0 +1,65 @@
+"""Runs a `millstream` command and turns exceptions into an error message on stderr and an exit code.
+
+Exit codes: 0 success, 1 failure, 2 wrong command line or broker configuration, 130 interrupted with Ctrl-C.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.config import ConfigError
+from millstream.broker.tools.cli.output import accept_any_text, os_error_text, say
+from millstream.protocol import KafkaError, ProtocolError
+from millstream.wal import StorageError
+
+SUCCESS, FAILURE, USAGE_ERROR, INTERRUPTED = 0, 1, 2, 130
+
+
+def run(arguments: Sequence[str]) -> int:
+    """Run the command given by `arguments` (without the program's name). Returns the exit code."""
+    accept_any_text()
+    return exit_code_of(lambda: _execute(arguments))
+
+
+def exit_code_of(command: Callable[[], None]) -> int:
+    """Run `command`, and print its exception for people."""
+    try:
+        command()
+    except SystemExit as error:
+        return error.code if isinstance(error.code, int) else SUCCESS
+    except ConfigError as error:
+        return _print_error(str(error), USAGE_ERROR)
+    except (ClientError, StorageError) as error:
+        return _print_error(str(error), FAILURE)
+    except KafkaError as error:
+        return _print_error(f"{error.message} ({error.code.name})" if error.message else error.code.name, FAILURE)
+    except ProtocolError as error:
+        return _print_error(f"the broker sent a response that cannot be decoded: {error}", FAILURE)
+    except OSError as error:
+        return _print_error(os_error_text(error), FAILURE)
+    except KeyboardInterrupt:
+        return INTERRUPTED
+    return SUCCESS
+
+
+def _execute(arguments: Sequence[str]) -> None:
+    if arguments[:1] == ["serve"]:
+        from millstream.broker.tools.cli.serve import parse_simple_arguments, run_broker
+
+        options = parse_simple_arguments(arguments[1:])
+        if options is not None:
+            return run_broker(options)
+    # Imported late: this imports typer, which a running broker does not need.
+    from millstream.broker.tools.cli.commands import app_for
+    from millstream.broker.tools.cli.kafka_cli_compat import with_own_command
+    from millstream.broker.tools.cli.other_names import known_command
+
+    arguments = with_own_command(known_command(arguments))
+    app_for(arguments)(args=list(arguments), prog_name="millstream")
+    return None
+
+
+def _print_error(message: str, exit_code: int) -> int:
+    say(f"millstream: {message}")
+    return exit_code

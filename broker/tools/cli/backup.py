@@ -1,0 +1,267 @@
+"""`millstream backup`, `restore` and `recover`: back up a node's data directory, restore it, or save what is left."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.metadata import UnknownMetadata
+from millstream.broker.metadata_log import WrongDirectory
+from millstream.broker.platform.data_directory import DirectoryInUse
+from millstream.broker.text import size_text
+from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
+
+if TYPE_CHECKING:
+    from millstream.broker.backup import Checked, Completeness, Reconciled, Recovered
+
+DEFAULT_DATA = "data"
+
+
+def backup(
+    directory: Annotated[str, typer.Argument(metavar="DIRECTORY", help="A new directory for the backup.")],
+    data: Annotated[
+        str,
+        typer.Option("--data", "-d", metavar="DIRECTORY", help="Data directory of the node (the setting log.dirs)."),
+    ] = DEFAULT_DATA,
+    throttle: Annotated[
+        int | None,
+        typer.Option(
+            "--throttle",
+            min=1,
+            metavar="BYTES",
+            help="Maximum bytes that are copied per second. By default, the copy is only slow while clients write.",
+        ),
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """Copy the data directory of a node, even while it serves clients.
+
+    The copy is consistent: it shows all partitions, topics, settings, committed offsets, users and open transactions of
+    this node at one moment. The command checks every batch of records, and fails if a partition is missing. Run it on
+    the machine of the node, as the same user.
+
+    \b
+    Examples:
+      millstream backup /backups/monday
+      millstream backup /backups/monday --data /var/lib/millstream --throttle 50000000
+    """
+    from millstream.broker.backup import create_backup
+
+    if not os.path.exists(data):
+        raise ClientError(f"there is no directory {data}: name the data directory of the node with --data")
+    with errors_of_directories(), progress_bar("Copying", total=size_of(data)) as advance:
+        created = create_backup(data, directory, advance, bytes_per_second=throttle)
+    manifest, size = created.manifest, created.bytes
+    show_result(
+        {"cluster_id": manifest.cluster_id, "node_id": manifest.node_id, "bytes": size} | _gaps(created.completeness),
+        f"Copied node {manifest.node_id} of cluster {manifest.cluster_id} to {directory} ({size_text(size)}).",
+        as_json=as_json,
+    )
+    if not as_json:
+        _say_gaps(created.completeness)
+
+
+def restore(
+    backup: Annotated[str, typer.Argument(metavar="BACKUP", help="Directory of the backup.")],
+    data: Annotated[
+        str, typer.Option("--data", "-d", metavar="DIRECTORY", help="Data directory of the new node. It must be empty.")
+    ] = DEFAULT_DATA,
+    as_new_cluster: Annotated[
+        bool,
+        typer.Option(
+            "--as-new-cluster", help="Let the node run alone, even if it belonged to a cluster of several nodes."
+        ),
+    ] = False,
+    check: Annotated[bool, typer.Option("--check", help="Only check the backup, and restore nothing.")] = False,
+    accept_loss: Annotated[
+        bool, typer.Option("--accept-loss", help="Restore the rest of a backup that lacks records of some partitions.")
+    ] = False,
+    as_json: Json = False,
+) -> None:
+    """Check a backup, and restore it into an empty data directory.
+
+    Afterwards, start the node with its former settings. The node.id must be the same.
+
+    With --as-new-cluster, the restored node is a cluster of its own, with the replicas that it had. You can use it to
+    copy a deleted topic back to the old cluster. Start it without the settings that name other nodes.
+
+    \b
+    Examples:
+      millstream restore /backups/monday --check
+      millstream restore /backups/monday --data /var/lib/millstream
+      millstream restore /backups/monday --data /tmp/monday --as-new-cluster
+    """
+    from millstream.broker.backup import check_backup, restore_backup
+
+    size = size_of(backup)
+    what, total = ("Checking", size) if check else ("Restoring", 2 * size)
+    with errors_of_directories(), progress_bar(what, total=total) as advance:
+        checked = (
+            check_backup(backup, advance, accept_loss=accept_loss)
+            if check
+            else restore_backup(backup, data, advance, as_new_cluster=as_new_cluster, accept_loss=accept_loss)
+        )
+    if as_json:
+        show_json(_as_object(checked) | {"restored": not check})
+        return
+    manifest = checked.manifest
+    taken = datetime.fromtimestamp(manifest.created_ms / 1000, UTC)
+    partitions, records = counted(checked.partitions, "partition"), counted(checked.records, "record")
+    gaps = checked.completeness
+    verdict = "" if gaps.lost or gaps.behind else " No damage was found."
+    say(
+        f"Backup of node {manifest.node_id} of cluster {manifest.cluster_id}, from {taken:%Y-%m-%d %H:%M} UTC: "
+        f"{partitions}, {records}, {size_text(checked.bytes)}.{verdict}"
+    )
+    _say_gaps(gaps)
+    _say_changes(checked.reconciled)
+    if not check:
+        say(f"It was restored to {data}. Start the node with node.id={manifest.node_id}.")
+    if checked.missing:
+        say(f"The node had no replica of {counted(len(checked.missing), 'partition')}, which are now empty.")
+
+
+def _say_gaps(gaps: Completeness) -> None:
+    from millstream.broker.backup import some_of
+
+    for names, what in (
+        (gaps.lost, "Records are missing"),
+        (gaps.behind, "Records may be missing, because this node was not in sync"),
+        (gaps.moving, "Backups of other nodes may not fit this one, because replicas were moving"),
+        (gaps.new, "Empty, because they were being created"),
+        (gaps.elsewhere, "Only on other nodes, which need backups of their own"),
+    ):
+        if names:
+            say(f"{what}: {some_of(names)}.")
+
+
+def _say_changes(reconciled: Reconciled) -> None:
+    from millstream.broker.backup import some_of
+
+    transactions = reconciled.transactions
+    for names, what in (
+        (
+            reconciled.cut,
+            "So that all partitions fit together, records from the last moments of the backup were dropped in",
+        ),
+        (transactions.committed, "Open transactions were committed, as their coordinators had decided, in"),
+        (transactions.aborted, "Open transactions were aborted in"),
+        (transactions.fenced, "Producers with these transactional ids must start again:"),
+        (reconciled.groups, "These groups stood beyond the end of a partition, and continue at its end:"),
+        (reconciled.offline, "Transactions and groups were not checked, because these partitions cannot be opened:"),
+    ):
+        if names:
+            say(f"{what} {some_of(sorted(set(names)))}.")
+
+
+def _gaps(gaps: Completeness) -> dict[str, object]:
+    return {
+        "lost": gaps.lost,
+        "behind": gaps.behind,
+        "moving": gaps.moving,
+        "new": gaps.new,
+        "elsewhere": gaps.elsewhere,
+    }
+
+
+@contextmanager
+def errors_of_directories() -> Iterator[None]:
+    try:
+        yield
+    except (WrongDirectory, DirectoryInUse, UnknownMetadata) as error:
+        raise ClientError(str(error)) from None
+
+
+def _as_object(checked: Checked) -> dict[str, object]:
+    return {
+        "cluster_id": checked.manifest.cluster_id,
+        "node_id": checked.manifest.node_id,
+        "created_ms": checked.manifest.created_ms,
+        "partitions": checked.partitions,
+        "batches": checked.batches,
+        "records": checked.records,
+        "bytes": checked.bytes,
+        "missing": checked.missing,
+        "reconciled": asdict(checked.reconciled),
+    } | _gaps(checked.completeness)
+
+
+def size_of(directory: str) -> int:
+    size = 0
+    for root, _, names in os.walk(directory):
+        for name in names:
+            with suppress(FileNotFoundError):  # a running node has just deleted it
+                size += os.path.getsize(os.path.join(root, name))
+    return size
+
+
+def recover(
+    data: Annotated[
+        str, typer.Option("--data", "-d", metavar="DIRECTORY", help="Data directory with the partitions.")
+    ] = DEFAULT_DATA,
+    node_id: Annotated[
+        int | None,
+        typer.Option("--node-id", min=0, metavar="ID", help="The setting node.id, if meta.properties is lost, too."),
+    ] = None,
+    check: Annotated[
+        bool, typer.Option("--check", help="Only show which partitions the directory has, and change nothing.")
+    ] = False,
+    as_json: Json = False,
+) -> None:
+    """Begin a new cluster with the partitions in a data directory whose metadata is lost.
+
+    Use it only if there is no backup of the directory `metadata`, and no other node has the metadata. The records, and
+    the offsets of groups, are kept. Settings of topics, permissions, quotas and users are lost. Topics keep their
+    records without limit until you set their retention again.
+
+    If several nodes have the same partitions, run it on the one with the most records: --check shows the end offsets.
+
+    \b
+    Examples:
+      millstream recover --data /var/lib/millstream --check
+      millstream recover --data /var/lib/millstream
+    """
+    from millstream.broker.backup import recover_partitions
+
+    with errors_of_directories(), progress_bar("Reading", total=size_of(data)) as advance:
+        recovered = recover_partitions(data, advance, node_id=node_id, only_check=check)
+    if as_json:
+        show_json(_recovered_as_object(recovered))
+        return
+    if check:
+        columns = {"topic": "TOPIC", "partition": "PARTITION", "end_offset": "END OFFSET", "records": "RECORDS"}
+        show_rows(_rows(recovered), columns=columns, as_json=False)
+    records = counted(sum(found.records for found in recovered.partitions), "record")
+    say(f"Found {counted(len(recovered.partitions), 'partition')} with {records}.")
+    if recovered.missing:
+        missing = counted(len(recovered.missing), "partition")
+        say(f"{missing} of these topics will be empty, for example {recovered.missing[0]}.")
+    if not check:
+        say(
+            f"Created the cluster {recovered.cluster_id}. Start the node with node.id={recovered.node_id}, and without "
+            "settings that name other nodes. Then set the retention of your topics again: it is unlimited now."
+        )
+
+
+def _recovered_as_object(recovered: Recovered) -> dict[str, object]:
+    return {
+        "cluster_id": recovered.cluster_id or None,
+        "node_id": recovered.node_id,
+        "partitions": _rows(recovered),
+        "missing": recovered.missing,
+    }
+
+
+def _rows(recovered: Recovered) -> list[dict[str, object]]:
+    return [
+        {"topic": found.topic, "partition": found.index, "end_offset": found.end_offset, "records": found.records}
+        for found in recovered.partitions
+    ]

@@ -1,0 +1,130 @@
+"""The table of commands. A command's module is imported only when the command runs, to keep start-up fast."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from importlib import import_module
+from typing import Annotated, Any
+
+import typer
+
+from millstream import __version__
+from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand
+from millstream.broker.tools.cli.options import with_client
+
+# The text of `millstream --help`. Each entry equals the first sentence of the command's own --help.
+SUMMARIES: Mapping[str, str] = {
+    "serve": "Run a broker until it is stopped with Ctrl-C or SIGTERM.",
+    "health": "Check whether a node serves clients.",
+    "produce": "Produce one record for each line of standard input or of a file.",
+    "consume": "Read a topic and print one line for each record.",
+    "offsets": "Show the earliest and the end offset of partitions, or the offset at a given time.",
+    "bench": "Measure the throughput and latency of a Kafka-compatible broker, and check for lost records.",
+    "apply": "Create the topics, settings, schemas, users and first records of a set-up file.",
+    "topics": "List, create, describe, alter, empty and delete topics.",
+    "records": "Delete records up to an offset or a time.",
+    "configs": "List, describe and alter the configuration of topics, brokers, groups and loggers.",
+    "config": "Print a complete example configuration.",
+    "groups": "List, describe and delete groups of consumers and applications, and reset their offsets.",
+    "acls": "List, create and delete access control entries: who may do what.",
+    "users": "List, add and delete users that log in with SCRAM.",
+    "storage": "Prepare the data directory of a new node, as kafka-storage does.",
+    "quotas": "List, set and delete quotas of users, clients and IP addresses.",
+    "transactions": "List, describe and abort transactions, and find hanging ones.",
+    "mirrors": "Copy topics from another cluster at equal offsets, and move to the copy.",
+    "cluster": "Start a local cluster, or check the health of a cluster and show its brokers.",
+    "partitions": "Move partitions between nodes, elect their leaders, and check their files.",
+    "quorum": "Show, add and remove the voters of the controller quorum.",
+    "features": "Show and change the feature levels of a cluster.",
+    "backup": "Copy the data directory of a node, even while it serves clients.",
+    "restore": "Check a backup, and restore it into an empty data directory.",
+    "recover": "Begin a new cluster with the partitions in a data directory whose metadata is lost.",
+    "faults": "Make requests fail, wait or stay unanswered on a node for tests.",
+    "log": "Show the contents of the files in a data directory.",
+}
+
+# Where commands are, unless it is `app` in the module of the same name.
+_ELSEWHERE = {
+    "serve": "cli.node_commands.serve",
+    "health": "cli.node_commands.health",
+    "produce": "cli.produce.produce",
+    "consume": "cli.consume.consume_topic",
+    "offsets": "cli.topics.offsets",
+    "apply": "cli.apply.apply",
+    "bench": "bench.cli.bench",
+    "config": "cli.configs.example_app",
+    "backup": "cli.backup.backup",
+    "restore": "cli.backup.restore",
+    "recover": "cli.backup.recover",
+    "log": "cli.log_dump.app",
+}
+
+# Shell completion sets this environment variable when it runs the command.
+_COMPLETION_VARIABLE = "_MILLSTREAM_COMPLETE"
+
+
+def app_for(arguments: Sequence[str]) -> typer.Typer:
+    """The typer app for one command line. Only the command that it runs is imported; the others are summaries."""
+    called = next((argument for argument in arguments if not argument.startswith("-")), None)
+    app = typer.Typer(
+        name="millstream",
+        cls=HelpGroup,
+        no_args_is_help=True,
+        # Typer's stack traces show the values of variables, which may be secrets.
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["--help", "-h"]},
+        help="A Kafka-compatible broker, and client tools for any Kafka-compatible broker.",
+        epilog="To try it, run: millstream serve. In another terminal, run: echo hello | millstream produce greetings; "
+        "millstream consume greetings. Every command has --help with examples.",
+    )
+    app.callback()(_root)
+    for name, summary in SUMMARIES.items():
+        if name != called and _COMPLETION_VARIABLE not in os.environ:
+            app.command(name, help=summary)(_not_called)
+            continue
+        command = command_named(name)
+        if isinstance(command, typer.Typer):
+            for subcommand in command.registered_commands:
+                assert subcommand.callback is not None
+                subcommand.callback = with_client(subcommand.callback)
+                if subcommand.cls is None or not issubclass(subcommand.cls, HelpCommand):
+                    subcommand.cls = HelpCommand
+            own = command.info.cls
+            app.add_typer(command, name=name, cls=own if isinstance(own, type) else HelpGroup)
+        else:
+            app.command(name, cls=KafkaCommand)(with_client(command))
+    return app
+
+
+def command_named(name: str) -> Any:
+    """Import a command. Returns its function, or a typer app if it has subcommands."""
+    module, attribute = location_of(name)
+    return getattr(import_module(module), attribute)
+
+
+def location_of(name: str) -> tuple[str, str]:
+    """The module of a command, and its name there."""
+    module, _, attribute = _ELSEWHERE.get(name, f"cli.{name}.app").rpartition(".")
+    return f"millstream.broker.tools.{module}", attribute
+
+
+def _not_called() -> None:
+    raise AssertionError("this command was not imported")
+
+
+def _show_version(wanted: bool) -> None:
+    if wanted:
+        from millstream.protocol import IS_COMPILED
+
+        print(f"millstream {__version__} (compiled: {'yes' if IS_COMPILED else 'no'})")
+        raise typer.Exit
+
+
+def _root(
+    version: Annotated[
+        bool, typer.Option("--version", callback=_show_version, is_eager=True, help="Show the version and exit.")
+    ] = False,
+) -> None:
+    """Options before the command."""

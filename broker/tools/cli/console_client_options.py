@@ -1,0 +1,163 @@
+"""Options of kcat and of Kafka's console clients for `produce` and `consume`. Each function returns our arguments."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from collections.abc import Callable, Iterator, Mapping, Sequence
+
+import typer
+
+from millstream.broker.tools.cli.options import SCHEMA_REGISTRY_VARIABLE
+
+# kcat accepts values without a space, such as -c5 and -K:
+_KCAT_MODES = {"-C", "-P"}
+_KCAT_VALUES = ("-t", "-p", "-o", "-c", "-K", "-k", "-f", "-s", "-r", "-z", "-H", "-l", "-b", "-D")
+_FORMATTERS = ("--key-deserializer", "--value-deserializer", "--formatter")
+_TEXT = ("StringDeserializer", "DefaultMessageFormatter")
+_SCHEMA_TYPES = ("avro", "key=avro", "value=avro")
+_REGISTRY = re.compile(r"-r|--schema-registry(=|$)|(--[a-z-]*property=)?schema\.registry\.url=")
+REGISTRY_NEEDED = (
+    "needs the address of the schema registry: add --schema-registry http://127.0.0.1:8081, or set "
+    + SCHEMA_REGISTRY_VARIABLE
+)
+# The templates with which `rpk topic produce` reads its input.
+_TEMPLATE_OPTIONS = ("-f", "-F", "--format")
+_TEMPLATE_FIELD = re.compile(r"%[kvs]")
+_KEY_AND_VALUE = re.compile(r"%k([^%{\\]+|\\t)%[vs](?:\\n)?")
+
+# Settings of Kafka's clients that do not change which records are written or read.
+_TUNING = (
+    "client.id", "linger.ms", "batch.", "buffer.", "max.", "min.", "fetch.", "request.", "retry.", "retries",
+    "delivery.", "metadata.", "connections.", "reconnect.", "receive.", "send.", "socket.", "session.", "heartbeat.",
+    "default.", "auto.commit.",
+)  # fmt: skip
+_ACKS = {"-1": "all"}
+_STARTS = {"earliest": "beginning", "latest": "end"}
+
+
+def consumer_options(arguments: Sequence[str]) -> list[str]:
+    """`-f TEMPLATE`, `-s avro`, `-o s@TIME` and `-K` of kcat, `--use-schema-registry` of rpk, and client settings."""
+    translated: list[str] = []
+    rest = list(_with_spaces(arguments))
+    has_format = bool({"-f", "-F", "--format", "-J", "--json"} & set(rest))
+    while rest:
+        argument = rest.pop(0)
+        if argument == "-f" and rest and "%" in rest[0]:
+            argument = "--format"  # Ours means --follow. A topic has no percent sign.
+        elif argument == "-s" and rest:
+            if rest.pop(0) not in _SCHEMA_TYPES:
+                raise typer.BadParameter("only avro is supported, with --schema-registry", param_hint="-s")
+            _require_registry(arguments, "-s")
+            continue
+        elif argument.partition("=")[0] == "--use-schema-registry":
+            _require_registry(arguments, "--use-schema-registry")
+            continue
+        elif argument.partition("=")[0] in _FORMATTERS:
+            value = argument.partition("=")[2] or (rest.pop(0) if rest else "")
+            if not value.endswith(_TEXT):
+                reason = "only text is supported. `millstream consume TOPIC --json` shows other bytes as value_base64"
+                raise typer.BadParameter(reason, param_hint=argument)
+            continue
+        elif argument == "-o" and rest and rest[0].startswith("s@"):
+            rest[0] = rest[0].removeprefix("s")
+        elif argument == "-K" and "-C" in arguments and not has_format:
+            translated += ["--format", "key-value"]
+        translated.append(argument)
+    return _without_properties(translated, ("--consumer-property", "--command-property"), _consumer_setting)
+
+
+def producer_options(arguments: Sequence[str]) -> list[str]:
+    """The options of kcat, and the settings of a producer."""
+    rest = list(_with_spaces(arguments))
+    _refuse_template(rest)
+    return _without_properties(rest, ("--producer-property", "--command-property"), _producer_setting)
+
+
+def names_registry(arguments: Sequence[str]) -> bool:
+    """Whether an option, a property or the environment has the address of a schema registry."""
+    return bool(os.environ.get(SCHEMA_REGISTRY_VARIABLE)) or any(map(_REGISTRY.match, arguments))
+
+
+def _require_registry(arguments: Sequence[str], option: str) -> None:
+    if not names_registry(arguments):
+        raise typer.BadParameter(f"it {REGISTRY_NEEDED}", param_hint=option)
+
+
+def _refuse_template(arguments: Sequence[str]) -> None:
+    """Refuse an input template as rpk has it.
+
+    Our -f means --file, and the name of a file can have a percent sign too."""
+    for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
+        option, has_value, value = argument.partition("=")
+        template = value if has_value else following
+        if option in _TEMPLATE_OPTIONS and _TEMPLATE_FIELD.search(template) and not os.path.exists(template):
+            reason = "it names a file, and there is no such file" if option == "-f" else "it is value or json"
+            raise typer.BadParameter(f"{reason}. Instead of a template, {_instead_of(template)}", param_hint=option)
+
+
+def _instead_of(template: str) -> str:
+    if template.removesuffix("\\n") in ("%v", "%s"):
+        return "use no option: each line is a value"
+    if found := _KEY_AND_VALUE.fullmatch(template):
+        separator = "$'\\t'" if found[1] == "\\t" else shlex.quote(found[1])
+        return f"use -K{separator} for lines with a key and a value"
+    return "use -K: for lines such as key:value, or --format json for lines with more fields"
+
+
+def _with_spaces(arguments: Sequence[str]) -> Iterator[str]:
+    is_kcat = bool(_KCAT_MODES & set(arguments))
+    for argument in arguments:
+        if is_kcat and argument.startswith(_KCAT_VALUES) and len(argument) > 2:
+            yield from (argument[:2], argument[2:])
+        else:
+            yield argument
+
+
+def _without_properties(
+    arguments: list[str], options: Sequence[str], translate: Callable[[str, str], list[str]]
+) -> list[str]:
+    """Replace options with a NAME=VALUE. Those of `translate` raise KeyError for settings that have no effect here."""
+    translated: list[str] = []
+    rest = iter(arguments)
+    for argument in rest:
+        option, has_value, setting = argument.partition("=")
+        if option not in options:
+            translated.append(argument)
+            continue
+        name, _, value = (setting if has_value else next(rest, "")).partition("=")
+        if name.startswith(_TUNING):
+            continue
+        try:
+            translated += translate(name, value)
+        except KeyError:
+            raise typer.BadParameter(
+                f"{name} is not supported here. The file of --command-config has the settings for TLS and the login",
+                param_hint=option,
+            ) from None
+    return translated
+
+
+def _producer_setting(name: str, value: str) -> list[str]:
+    if (name, value) == ("enable.idempotence", "true"):
+        return []  # always, with acks=all
+    options: Mapping[str, list[str]] = {
+        "acks": ["--acks", _ACKS.get(value, value)],
+        "compression.type": ["--compression", value],
+        "bootstrap.servers": ["--bootstrap-server", value],
+    }
+    return options[name]
+
+
+def _consumer_setting(name: str, value: str) -> list[str]:
+    if name == "auto.offset.reset":
+        return ["--from", _STARTS[value]]
+    if (name, value) == ("enable.auto.commit", "true"):
+        return []  # always, with a group
+    options: Mapping[str, list[str]] = {
+        "group.id": ["--group", value],
+        "isolation.level": ["--isolation-level", value],
+        "bootstrap.servers": ["--bootstrap-server", value],
+    }
+    return options[name]

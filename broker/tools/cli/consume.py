@@ -1,0 +1,199 @@
+"""`millstream consume`: prints the records of a topic, one per line."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import Batches, Progress, consume
+from millstream.broker.client.errors import Unreachable
+from millstream.broker.client.group_consumer import GroupConsumer
+from millstream.broker.client.record_objects import Decode, no_schema
+from millstream.broker.tools.cli.consume_positions import BEGINNING, begin, start_positions
+from millstream.broker.tools.cli.interrupts import Interrupts
+from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing
+from millstream.broker.tools.cli.output import progress_bar
+from millstream.broker.tools.cli.record_formats import Format, Formatter, Template, formatter, parse_format
+
+
+class IsolationLevel(StrEnum):
+    """The values of a consumer's isolation.level."""
+
+    READ_UNCOMMITTED = "read_uncommitted"
+    READ_COMMITTED = "read_committed"
+
+
+def consume_topic(
+    client: Client,
+    topic: Annotated[str, typer.Argument(help="Topic to read.")],
+    start: Annotated[
+        str,
+        typer.Option(
+            "--from",
+            "-o",
+            metavar="POSITION",
+            help="Where to start: beginning, end, an offset, -N for the last N records of each partition, "
+            "an ISO 8601 time, or @ and milliseconds since 1970.",
+        ),
+    ] = BEGINNING,
+    partition: Annotated[
+        list[int] | None, typer.Option("--partition", "-p", help="Read only this partition. Can be repeated.")
+    ] = None,
+    max_messages: Annotated[
+        int | None, typer.Option("--max-messages", "-n", min=1, help="Stop after this many records.")
+    ] = None,
+    follow: Annotated[
+        bool, typer.Option("--follow", "-f", help="Wait for new records instead of stopping at the end.")
+    ] = False,
+    format: Annotated[
+        str,
+        typer.Option(
+            "--format",
+            "-F",
+            metavar="FORMAT",
+            help="What to print for each record: value, key-value, full, json, or a template such as '%k: %s\\n'.",
+        ),
+    ] = Format.VALUE,
+    key_separator: Annotated[
+        str, typer.Option("--key-separator", "-K", help="Printed between key and value with --format key-value.")
+    ] = "\t",
+    group: Annotated[
+        str | None,
+        typer.Option(
+            "--group",
+            "-g",
+            help="Read as a member of this consumer group: start at its committed offsets and commit every second. "
+            "With --partition, use its offsets without joining it.",
+        ),
+    ] = None,
+    isolation_level: Annotated[
+        IsolationLevel,
+        typer.Option("--isolation-level", help="read_committed omits records of open and aborted transactions."),
+    ] = IsolationLevel.READ_UNCOMMITTED,
+    schema_registry: SchemaRegistry = None,
+    as_json: Json = False,
+) -> None:
+    """Read a topic and print one line for each record.
+
+    Stops at the offset that was the end of each partition at the start, unless --follow is given.
+
+    Several processes with the same --group divide the partitions among them. If one stops, the others take over its
+    partitions. If it was killed, they read the records again that it had not committed.
+
+    With --schema-registry, keys and values that have a schema are printed as JSON, and all others as they are.
+
+    A template has these fields: %k key, %s value, %h headers, %t topic, %p partition, %o offset, %T timestamp in
+    milliseconds, %K and %S sizes in bytes. It needs a \\n for a new line.
+
+    \b
+    Examples:
+      millstream consume orders
+      millstream consume orders --schema-registry http://127.0.0.1:8081 --json | jq .value.id
+      millstream consume orders --format '%p %o %k %s\\n'
+      millstream consume orders --from end --follow --format full
+      millstream consume orders --from 2026-01-31T12:00:00 --max-messages 10 --json
+      millstream consume orders --group billing --follow
+
+    These options of kafka-console-consumer work too: --topic, --from-beginning, --offset, --property print.key=true.
+    """
+    kind = Format.JSON if as_json else parse_format(format)
+    line_of = _line_formatter(kind, key_separator, _decoder(client, schema_registry))
+    read_committed = isolation_level is IsolationLevel.READ_COMMITTED
+    interrupts = Interrupts()
+    grant = ["--consumer", "--topic", topic, *(["--group", group] if group else [])]
+    with needing(client, "READ", topic, grant):
+        numbers = client.partitions(topic) if partition is None else dict.fromkeys(partition)
+        partitions = [(topic, number) for number in numbers]
+        member = None
+        if group is not None:
+            member = GroupConsumer(
+                client,
+                group,
+                topic,
+                partitions=None if partition is None else partitions,
+                start_of=lambda assigned: start_positions(client, assigned, start, read_committed=read_committed),
+                follow=follow,
+                read_committed=read_committed,
+            )
+            # SIGTERM, which service managers send, also commits and leaves the group.
+            interrupts.install(signal.SIGINT, signal.SIGTERM)
+        with _ended_well(client, member, follow=follow):
+            if member is not None:
+                progress, batches = member.begin(), member.batches()
+            else:
+                progress = begin(client, partitions, start, follow=follow, read_committed=read_committed)
+                batches = consume(client, progress)
+            _print_records(batches, progress, max_messages, line_of, interrupts)
+
+
+def _decoder(client: Client, schema_registry: str | None) -> Decode:
+    if not schema_registry:
+        return no_schema
+    # Imported late: most topics have no schema.
+    from millstream.broker.tools.cli.registry_client import registry_of
+    from millstream.broker.tools.cli.schema_values import ValueDecoder
+
+    return ValueDecoder(registry_of(client, schema_registry))
+
+
+def _line_formatter(kind: Format | Template, key_separator: str, decode: Decode) -> Formatter:
+    """The formatter for one record. It adds a newline at the end, unless a template has its own."""
+    text_of = formatter(kind, key_separator, decode=decode, for_terminal=sys.stdout.isatty())
+    return text_of if isinstance(kind, Template) else lambda *record: text_of(*record) + b"\n"
+
+
+@contextmanager
+def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -> Iterator[None]:
+    """Commit and leave the group at the end, also when the user or the reader of the output ends the command."""
+    try:
+        yield
+    except BrokenPipeError:
+        # The reader of our output has closed the pipe, as `head` does. Without this, Python reports another error when
+        # it flushes stdout at exit.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+    except Unreachable:
+        member = None  # a commit would fail after the same time-out
+        raise
+    except KeyboardInterrupt:
+        # The response to the interrupted request may still arrive. A new connection keeps it from being taken for the
+        # response to the commit.
+        client.disconnect()
+        if not follow:  # with --follow, Ctrl-C is the normal way to stop
+            raise
+    finally:
+        if member is not None:
+            member.close()
+
+
+def _print_records(
+    batches: Batches, progress: Progress, limit: int | None, line_of: Formatter, interrupts: Interrupts
+) -> None:
+    """Print records until `batches` ends or `limit` is reached."""
+    out = sys.stdout.buffer
+    count = 0
+    # No progress bar if the records are printed to the terminal, or if there is no end.
+    total = None if sys.stdout.isatty() else progress.remaining()
+    with progress_bar("Consuming", total=total) if total else nullcontext(_no_progress) as advance:
+        for (topic, partition), records in batches:
+            taken = records if limit is None else records[: limit - count]
+            lines = b"".join(line_of(topic, partition, record) for record in taken)
+            with interrupts.deferred():
+                out.write(lines)
+                out.flush()
+                progress.positions[topic, partition] = taken[-1].offset + 1
+            count += len(taken)
+            advance(len(taken))
+            if count == limit:
+                break
+
+
+def _no_progress(size: int) -> None:
+    """Used when no progress bar is shown."""

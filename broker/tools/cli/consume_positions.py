@@ -1,0 +1,100 @@
+"""Where `millstream consume` starts to read, and where it stops."""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import Progress, consume
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.offsets import end_offsets, first_offsets, offsets_at, within_range
+from millstream.broker.tools.cli.options import parse_time_ms
+from millstream.broker.tools.cli.output import counted, say
+from millstream.protocol import TopicPartition
+
+BEGINNING = "beginning"
+END = "end"
+_NUMBER = re.compile(r"-?\d{1,100}")
+
+Offsets = dict[TopicPartition, int]
+
+
+def begin(
+    client: Client, partitions: list[TopicPartition], start: str, *, follow: bool, read_committed: bool
+) -> Progress:
+    """From the `--from` value `start` to the present end, or without an end if `follow` is set."""
+    # The ends come first. Otherwise, records that arrive in between would be printed in addition to the last N.
+    ends = None if follow else _present_ends(client, partitions, read_committed=read_committed)
+    positions = start_positions(client, partitions, start, read_committed=read_committed, ends=ends)
+    return Progress(positions, ends or {}, read_committed=read_committed)
+
+
+def start_positions(
+    client: Client, partitions: list[TopicPartition], start: str, *, read_committed: bool, ends: Offsets | None = None
+) -> Offsets:
+    """The start offset in each partition for a `--from` value, limited to the offsets that exist.
+
+    The last N records are those before `ends`, or before the present ends."""
+    start = start.removesuffix(":end") or BEGINNING  # rpk names the end, too
+    if start in (BEGINNING, "earliest", "start"):
+        return first_offsets(client, partitions)
+    if start in (END, "latest"):
+        return end_offsets(client, partitions)
+    if not _NUMBER.fullmatch(start):
+        return offsets_at(client, partitions, _time_ms(start))
+    number = abs(int(start))
+    if start.startswith("-"):
+        ends = ends or end_offsets(client, partitions, read_committed=read_committed)
+        return _last_records(client, ends, number, read_committed=read_committed)
+    if number > max(end_offsets(client, partitions).values(), default=0):
+        say(f"No partition has the offset {number}, so reading starts at the end. A time has an @ in front.")
+    return within_range(client, dict.fromkeys(partitions, number))
+
+
+def _last_records(client: Client, ends: Offsets, count: int, *, read_committed: bool) -> Offsets:
+    """Where the last `count` records of each partition begin.
+
+    Markers, aborted records and what compaction has removed have offsets, too. So this reads backwards from the end,
+    in ranges that double."""
+    firsts = first_offsets(client, ends)
+    starts = {one: firsts[one] if end - firsts[one] <= count else end for one, end in ends.items()}
+    missing = dict.fromkeys(ends, count)
+    length = count
+    while searched := [one for one in ends if missing[one] and starts[one] > firsts[one]]:
+        lows = {one: max(starts[one] - length, firsts[one]) for one in searched}
+        found = {one: deque[int](maxlen=missing[one]) for one in searched}
+        progress = Progress(dict(lows), {one: starts[one] for one in searched}, read_committed=read_committed)
+        for one, records in consume(client, progress):
+            found[one].extend(record.offset for record in records)
+        for one, offsets in found.items():
+            missing[one] -= len(offsets)
+            starts[one] = lows[one] if missing[one] else offsets[0]
+        length *= 2
+    return starts
+
+
+def _time_ms(start: str) -> int:
+    try:
+        return parse_time_ms(start)
+    except ClientError as error:
+        raise ClientError(
+            f"invalid start position {start!r}: use {BEGINNING}, {END}, an offset, -N for the last N records of each "
+            f"partition, or a time ({error})"
+        ) from None
+
+
+def _present_ends(client: Client, partitions: list[TopicPartition], *, read_committed: bool) -> Offsets:
+    """The present end of each partition. With `read_committed`, report those that end early at an open transaction."""
+    ends = end_offsets(client, partitions)
+    if not read_committed:
+        return ends
+    # Requested second, so that records written in between are not taken for hidden ones.
+    stable = end_offsets(client, partitions, read_committed=True)
+    hidden = [one for one in partitions if stable[one] < ends[one]]
+    if hidden:
+        say(
+            f"An open transaction hides the last records of {counted(len(hidden), 'partition')} until it ends: see "
+            "`millstream transactions list` and `millstream transactions find-hanging`."
+        )
+    return stable

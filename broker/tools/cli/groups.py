@@ -1,0 +1,310 @@
+"""`millstream groups`: list, describe and delete groups of any type, and manage their offsets."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Annotated, TypeAlias
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.dead_letters import has_redrive_progress
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.group_members import SHARE_PROTOCOL
+from millstream.broker.client.groups import (
+    GroupDescription,
+    PartitionLag,
+    delete_group,
+    delete_offsets,
+    describe_group,
+    group_lag,
+    is_share_group,
+    list_groups,
+    uncommitted_records,
+)
+from millstream.broker.client.share_groups import Queue, ShareOffset, describe_queue, forget_topics
+from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, NamesOnly, parse_partitions
+from millstream.broker.tools.cli.output import (
+    counted,
+    partition_names,
+    raise_all,
+    say,
+    show,
+    show_json,
+    show_result,
+    show_rows,
+)
+from millstream.broker.tools.cli.queues import pause, resume, sentences
+from millstream.broker.tools.cli.redrive import redrive
+from millstream.broker.tools.cli.reset_offsets import reset_offsets
+from millstream.protocol import KafkaError, TopicPartition
+
+app = typer.Typer(
+    cls=KafkaGroup,
+    no_args_is_help=True,
+    help="List, describe and delete groups of consumers and applications, and reset their offsets.",
+)
+app.command("reset-offsets", cls=KafkaCommand)(reset_offsets)
+app.command("redrive")(redrive)
+app.command("pause")(pause)
+app.command("resume")(resume)
+
+Row: TypeAlias = dict[str, object]
+# The number of records in each partition without a committed offset.
+Uncommitted: TypeAlias = Mapping[TopicPartition, int]
+COLUMNS = {
+    "topic": "TOPIC",
+    "partition": "PARTITION",
+    "committed": "COMMITTED",
+    "end": "END",
+    "lag": "LAG",
+    "client_id": "CLIENT",
+    "host": "HOST",
+}
+SHARE_COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "start": "START", "lag": "LAG", "clients": "CLIENTS"}
+MEMBER_COLUMNS = {
+    "member_id": "MEMBER",
+    "client_id": "CLIENT",
+    "host": "HOST",
+    "count": "PARTITIONS",
+    "partitions": "ASSIGNMENT",
+}
+
+Groups = Annotated[list[str] | None, typer.Argument(metavar="GROUP", help="Names of the groups.")]
+Group = Annotated[str, typer.Argument(help="Name of the group.")]
+
+
+@app.command("list", cls=KafkaCommand)
+def list_all(client: Client, names: NamesOnly = False, as_json: Json = False) -> None:
+    """List all groups and their states.
+
+    \b
+    Example:
+      millstream groups list
+    """
+    rows = [
+        {
+            "group": group.group_id,
+            "state": group.group_state or "unknown",
+            "type": group.group_type or "classic",
+            "protocol_type": group.protocol_type,
+        }
+        for group in list_groups(client)
+    ]
+    if names:
+        show(*(row["group"] for row in rows))
+        return
+    columns = {"group": "GROUP", "state": "STATE", "type": "TYPE", "protocol_type": "PROTOCOL"}
+    show_rows(rows, columns=columns, as_json=as_json, empty="There are no groups.")
+
+
+@app.command("describe", cls=KafkaCommand)
+def describe(
+    client: Client,
+    groups: Groups = None,
+    all_groups: AllGroups = False,
+    members: Annotated[bool, typer.Option("--members", help="Show the partitions of each member instead.")] = False,
+    state: Annotated[bool, typer.Option("--state", help="Show only the line with the state.")] = False,
+    as_json: Json = False,
+) -> None:
+    """Show the members of groups, and the committed offset and lag in each partition.
+
+    The lag is the difference between the end offset of the partition and the committed offset. The lag of the group
+    also counts all records of partitions without a committed offset. A share group has a start offset instead: the
+    first record that it has not finished. Its lag is the number of unfinished records.
+    A streams group shows the topics that its application reads.
+
+    \b
+    Examples:
+      millstream groups describe billing
+      millstream groups describe billing --members
+      millstream groups describe billing shipping --json
+    """
+    described = [_described(client, group) for group in chosen_groups(client, groups, all_groups=all_groups)]
+    if as_json:
+        show_json([_as_object(*each) for each in described])
+        return
+    for description, rows, queue, uncommitted in described:
+        _show_state(description, rows, queue, uncommitted)
+        if members:
+            _show_members(description)
+        elif not state:
+            _show_offsets(description, rows, queue)
+            _show_uncommitted(uncommitted)
+
+
+def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
+    """The group, and a row for each partition that Kafka's tool lists. Only a share group is a queue."""
+    description = describe_group(client, group)
+    if description.protocol_type == SHARE_PROTOCOL:
+        queue = describe_queue(client, group)
+        return description, _share_rows(description, queue.partitions), queue, {}
+    lags = group_lag(client, group, description.members)
+    return description, [_lag_row(lag) for lag in lags], None, uncommitted_records(client, lags)
+
+
+def _show_state(description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted) -> None:
+    state = "paused" if queue is not None and queue.is_paused else description.state
+    show(
+        f"{description.group}  {state}  {counted(len(description.members), 'member')}  "
+        f"{description.assignor or 'no assignor'}  coordinator {description.coordinator}  "
+        f"lag {_total_lag(rows, uncommitted)}"
+    )
+
+
+def _show_members(description: GroupDescription) -> None:
+    rows = [
+        {
+            "member_id": member.member_id,
+            "client_id": member.client_id,
+            "host": member.host,
+            "count": len(member.assignment),
+            "partitions": partition_names(member.assignment),
+        }
+        for member in description.members
+    ]
+    show_rows(rows, columns=MEMBER_COLUMNS, as_json=False, empty="The group has no members.")
+
+
+def _show_offsets(description: GroupDescription, rows: list[Row], queue: Queue | None) -> None:
+    columns = SHARE_COLUMNS if description.protocol_type == SHARE_PROTOCOL else COLUMNS
+    if len({member.protocol for member in description.members}) > 1:
+        columns = {**columns, "protocol": "PROTOCOL"}  # the group is changing its protocol
+    show_rows(
+        rows, columns=columns, as_json=False, empty="The group has no committed offsets and no assigned partitions."
+    )
+    for (topic, index), offset in sorted(queue.partitions.items()) if queue is not None else ():
+        for sentence in sentences(topic, index, offset):
+            show(sentence)
+
+
+def _show_uncommitted(uncommitted: Uncommitted) -> None:
+    for (topic, index), records in uncommitted.items():
+        say(f"{topic}-{index} has no committed offset, so the lag includes its {counted(records, 'record')}.")
+
+
+def _total_lag(rows: list[Row], uncommitted: Uncommitted) -> int:
+    return sum(lag for row in rows if isinstance(lag := row["lag"], int)) + sum(uncommitted.values())
+
+
+def _share_rows(description: GroupDescription, offsets: Mapping[TopicPartition, ShareOffset]) -> list[Row]:
+    assigned = {each for member in description.members for each in member.assignment}
+    rows: list[Row] = []
+    for topic, index in sorted(offsets.keys() | assigned):
+        offset = offsets.get((topic, index), ShareOffset(None, None))
+        clients = [member.client_id for member in description.members if (topic, index) in member.assignment]
+        rows.append(
+            {
+                "topic": topic,
+                "partition": index,
+                "start": offset.start,
+                "lag": offset.lag,
+                "clients": ", ".join(clients) or None,
+                "waiting_dead_letters": offset.waiting_letters,
+                "problem": offset.problem or None,
+                "delayed": offset.delayed,
+                "next_due_ms": offset.next_due_ms,
+                "in_work": offset.in_work,
+                "retried": offset.retried,
+                "expired_locks": offset.expired_locks,
+            }
+        )
+    return rows
+
+
+def _lag_row(lag: PartitionLag) -> Row:
+    return {
+        "topic": lag.topic,
+        "partition": lag.partition,
+        "committed": lag.committed,
+        "end": lag.end,
+        "lag": lag.lag,
+        "member_id": lag.member.member_id if lag.member else None,
+        "client_id": lag.member.client_id if lag.member else None,
+        "host": lag.member.host if lag.member else None,
+        "protocol": lag.member.protocol if lag.member else None,
+    }
+
+
+def _as_object(
+    description: GroupDescription, rows: list[Row], queue: Queue | None, uncommitted: Uncommitted
+) -> dict[str, object]:
+    paused = {} if queue is None else {"paused": queue.is_paused}
+    return paused | {
+        "group": description.group,
+        "state": description.state,
+        "protocol_type": description.protocol_type,
+        "assignor": description.assignor,
+        "coordinator": description.coordinator,
+        "members": [
+            {
+                "member_id": member.member_id,
+                "instance_id": member.instance_id,
+                "client_id": member.client_id,
+                "host": member.host,
+                "partitions": partition_names(member.assignment),
+            }
+            for member in description.members
+        ],
+        "offsets": rows,
+        "uncommitted": [
+            {"topic": topic, "partition": index, "records": records} for (topic, index), records in uncommitted.items()
+        ],
+        "lag": _total_lag(rows, uncommitted),
+    }
+
+
+@app.command("delete", cls=KafkaCommand)
+def delete(client: Client, groups: Groups = None, all_groups: AllGroups = False, as_json: Json = False) -> None:
+    """Delete groups and their committed offsets. The groups must not have members.
+
+    --all-groups leaves out the progress of `millstream groups redrive`.
+
+    \b
+    Example:
+      millstream groups delete billing
+    """
+    deleted, failures = [], []
+    for group in chosen_groups(client, groups, all_groups=all_groups):
+        try:
+            if all_groups and has_redrive_progress(client, group):
+                say(f"Left out a group: {group} has the progress of `millstream groups redrive`.")
+                continue
+            delete_group(client, group)
+            deleted.append(group)
+        except KafkaError as error:
+            failures.append(error)
+    show_result({"deleted": deleted}, f"Deleted: {', '.join(deleted)}." if deleted else "", as_json=as_json)
+    raise_all(failures)
+
+
+@app.command("delete-offsets", cls=KafkaCommand)
+def delete_committed_offsets(
+    client: Client,
+    group: Group,
+    topic: Annotated[list[str], TOPIC_OPTION],
+    as_json: Json = False,
+) -> None:
+    """Delete a group's committed offsets for topics. No member of the group may be subscribed to them.
+
+    A share group forgets whole topics, and must not have members.
+
+    \b
+    Example:
+      millstream groups delete-offsets billing --topic orders --topic payments:0,1
+    """
+    chosen = parse_partitions(topic)
+    wanted = {name: client.partitions(name) if numbers is None else numbers for name, numbers in chosen.items()}
+    if not is_share_group(client, group):
+        delete_offsets(client, group, wanted)
+    elif any(chosen.values()):
+        raise ClientError(f"{group} is a share group, which can only forget whole topics")
+    else:
+        forget_topics(client, group, list(chosen))
+    show_result(
+        {"group": group, "deleted": wanted},
+        f"Deleted the committed offsets of group {group} for {', '.join(topic)}.",
+        as_json=as_json,
+    )

@@ -1,0 +1,179 @@
+"""Accepts the options of Kafka's own command-line tools, and translates them to ours before parsing.
+
+    kafka-server-start server.properties                  millstream serve --config server.properties
+    kafka-console-consumer --topic t --from-beginning     millstream consume t --from beginning
+    kafka-console-producer --topic t --property k=v       millstream produce t ...
+    kafka-topics --describe --topic t                     millstream topics describe t
+    kafka-topics --describe --topic 't.*'                 millstream topics describe --matching 't.*'
+    kafka-delete-records --offset-json-file f             millstream records delete --file f --yes
+    kafka-consumer-groups --describe --group g            millstream groups describe g
+    kafka-share-groups --describe --group g               millstream groups describe g
+    kafka-acls --add --allow-principal User:a --topic t   millstream acls create --allow User:a --topic t
+    kafka-configs --describe --topic t                    millstream configs describe topic t
+    kafka-configs --describe --entity-type users          millstream quotas list (`configs` calls it)
+    kafka-transactions describe --transactional-id i      millstream transactions describe i
+    kafka-reassign-partitions --verify ...                millstream partitions status plan.json
+    kafka-leader-election --topic t --partition 0 ...     millstream partitions elect-leaders t:0
+    kafka-metadata-quorum describe --status               millstream quorum describe --status
+    kafka-features upgrade --feature f=2                  millstream features upgrade f=2 --execute
+    kafka-cluster cluster-id                              millstream cluster id
+    kcat -C -t t -c 5                                     millstream consume t --max-messages 5
+
+Options with another meaning are rejected with a message that names the alternative. One difference remains:
+kafka-console-consumer starts at the end of the topic and never stops. `millstream consume` starts at the beginning and
+stops at the end.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import typer
+from typer.core import TyperOption
+
+from millstream.broker.tools.cli.help_pages import HelpCommand, HelpGroup
+from millstream.broker.tools.cli.kafka_cli_options import ACTIONS, TRANSLATIONS, Properties, Translation
+from millstream.broker.tools.cli.kafka_cli_rewrites import names_quota_entity
+
+_EXAMPLE = re.compile(r"Examples?:\n *(.+)")
+# Shell aliases, wrapper scripts and container images have these, and a later value overrides them.
+OVERRIDABLE = {"--bootstrap-server", "--command-config", "--timeout", "--config", "--data", "--port", "--log-level"}
+
+
+# Newer versions of typer have their own copy of click, and export only this subclass.
+UsageError: Any = typer.BadParameter.__mro__[1]
+
+
+class KafkaCommand(HelpCommand):
+    """A command that also accepts the options of Kafka's tool, and refuses contradictions as that does."""
+
+    def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
+        arguments = translate_options(_name(ctx), args)
+        refuse_repeated_options([each for each in self.params if isinstance(each, TyperOption)], arguments)
+        try:
+            return super().parse_args(ctx, arguments)
+        except UsageError as error:
+            if not isinstance(getattr(error, "param", None), TyperOption) and (example := first_example(self.help)):
+                if getattr(error, "possibilities", None):  # Typer would print similar options after the example.
+                    error.message, error.possibilities = error.format_message(), None
+                error.message = f"{error.message or ''}\nExample: {example}".lstrip()
+            raise
+
+
+class KafkaGroup(HelpGroup):
+    """A group of subcommands that also accepts a subcommand as an option, as in `topics --list`."""
+
+    def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
+        return super().parse_args(ctx, translate_action(_name(ctx), args))
+
+
+def first_example(text: str | None) -> str:
+    """The first example in the help of a command. Empty if there is none."""
+    found = _EXAMPLE.search(text or "")
+    return found[1] if found else ""
+
+
+def _name(context: typer.Context) -> str:
+    """The command without the program's name, for example `topics create`."""
+    return context.command_path.partition(" ")[2]
+
+
+def with_own_command(arguments: Sequence[str]) -> list[str]:
+    """kafka-configs also has the quotas and passwords of users, for which we have other commands."""
+    rest = list(arguments)
+    if rest[:1] == ["configs"] and names_quota_entity(rest):
+        rest[0] = "users" if any("SCRAM-" in argument for argument in rest) else "quotas"
+    return rest
+
+
+def translate_action(group: str, arguments: Sequence[str]) -> list[str]:
+    """Replace the action of Kafka's tool with our subcommand."""
+    rest = list(arguments)
+    actions = ACTIONS.get(group, {})
+    found = [action for action in actions if action in rest] if rest and rest[0].startswith("-") else rest[:1]
+    if not found or found[0] not in actions:
+        return rest
+    rest.remove(found[0])
+    return [*actions[found[0]].split(), *rest]
+
+
+def translate_options(command: str, arguments: Sequence[str]) -> list[str]:
+    """Replace the options of Kafka's tool with ours. Raises typer.BadParameter for unsupported ones."""
+    translation = TRANSLATIONS.get(command)
+    if translation is None:
+        return list(arguments)
+    translated: list[str] = []
+    properties: dict[str, str] = {}
+    rest = translation.rewrite(arguments)
+    if translation.first_argument and rest and not rest[0].startswith("-"):
+        translated += [*translation.first_argument, rest.pop(0)]
+    while rest:
+        argument = rest.pop(0)
+        if argument == "--":
+            translated += [argument, *rest]
+            break
+        option, has_value, value = argument.partition("=")
+        if option in translation.unsupported:
+            raise typer.BadParameter(f"not supported: {translation.unsupported[option]}", param_hint=option)
+        if argument in translation.flags:
+            translated += translation.flags[argument]
+        elif option in translation.options or option in translation.property_options:
+            if not has_value and not rest:
+                raise typer.BadParameter("a value is missing", param_hint=option)
+            value = value if has_value else rest.pop(0)
+            if option in translation.options:
+                translated += [*translation.options[option], _translate_value(option, value)]
+            else:
+                name, _, value = value.partition("=")
+                if properties.setdefault(name, value) != value:
+                    raise typer.BadParameter(f"{name} has two different values", param_hint=option)
+        else:
+            translated.append(argument)
+    return translated + _translate_properties(translation, properties)
+
+
+def _translate_value(option: str, value: str) -> str:
+    return "all" if option == "--request-required-acks" and value == "-1" else value
+
+
+def _translate_properties(translation: Translation, properties: Properties) -> list[str]:
+    try:
+        return translation.properties(properties)
+    except KeyError as error:
+        raise typer.BadParameter(
+            f"{error.args[0]} is not supported; --help shows the available options",
+            param_hint=translation.property_options[0],
+        ) from None
+
+
+def refuse_repeated_options(options: Sequence[TyperOption], arguments: Sequence[str]) -> None:
+    """Refuse options that are given twice with different values, as Kafka's tools do.
+
+    Otherwise `quotas set producer_byte_rate=1000 --user alice --user bob` would only limit bob. `options` are those of
+    the command. Raises typer.BadParameter."""
+    by_name = {
+        name: option
+        for option in options
+        for name in option.opts
+        if not option.is_flag and not option.multiple and not OVERRIDABLE & set(option.opts)
+    }
+    found: dict[str, str] = {}
+    for name, value in _given(by_name, arguments):
+        option = by_name[name].opts[0]
+        if found.setdefault(option, value) != value:
+            raise typer.BadParameter("it is given twice, but can only have one value", param_hint=option)
+
+
+def _given(names: dict[str, TyperOption], arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
+    """The options with a value, in order."""
+    rest = iter(arguments)
+    for argument in rest:
+        if argument == "--":
+            return
+        name, has_value, value = argument.partition("=")
+        if not argument.startswith("--") and len(argument) > 2:
+            name, has_value, value = argument[:2], "=", argument[2:]  # -p3
+        if name in names:
+            yield name, value if has_value else next(rest, "")

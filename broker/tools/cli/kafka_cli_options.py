@@ -1,0 +1,283 @@
+"""What the options of Kafka's own tools mean in our commands. `kafka_cli_compat` translates with these tables."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import typer
+
+from millstream.broker.tools.cli.console_client_options import consumer_options, producer_options
+from millstream.broker.tools.cli.kafka_cli_rewrites import (
+    config_entity,
+    election,
+    feature_levels,
+    moved_partitions,
+    moved_topics,
+    new_voter,
+    quota_entities,
+    quota_filter,
+)
+from millstream.broker.tools.cli.topic_patterns import name_filters, names_or_patterns
+
+Properties = Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class Translation:
+    """Kafka's options for one command, in addition to the command's own options.
+
+    flags             Kafka's flag -> our arguments
+    options           Kafka's option with a value -> our option; the value follows it
+    property_options  options that take NAME=VALUE, such as --property
+    properties        translates these properties; raises KeyError for an unsupported one
+    unsupported       Kafka's option -> what to use instead
+    first_argument    inserted before the first argument if that is not an option
+    rewrite           replaces options that depend on each other, before all others
+    """
+
+    flags: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    options: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    property_options: Sequence[str] = ()
+    properties: Callable[[Properties], list[str]] = lambda properties: []
+    unsupported: Mapping[str, str] = field(default_factory=dict)
+    first_argument: Sequence[str] = ()
+    rewrite: Callable[[Sequence[str]], list[str]] = list
+
+
+# What kafka-console-consumer prints for each record, in this order.
+_PRINTED = {
+    "print.timestamp": "CreateTime:%T",
+    "print.partition": "Partition:%p",
+    "print.offset": "Offset:%o",
+    "print.headers": "%h",
+    "print.key": "%k",
+    "print.value": "%s",
+}
+
+
+def _consumer_properties(properties: Properties) -> list[str]:
+    arguments: list[str] = []
+    wanted = {"print.value": "true"}
+    separator = properties.get("key.separator")
+    for name, value in properties.items():
+        if name in _PRINTED and value in ("true", "false"):
+            wanted[name] = value
+        elif name == "schema.registry.url":
+            arguments += ["--schema-registry", value]
+        elif name != "key.separator":
+            raise KeyError(f"{name}={value}")
+    printed = [name for name in _PRINTED if wanted.get(name) == "true"]
+    if printed not in (["print.value"], ["print.key", "print.value"]):
+        literal = (separator or "\t").replace("\\", "\\\\").replace("%", "%%")
+        return [*arguments, "--format", literal.join([_PRINTED[name] for name in printed]) + "\\n"]
+    if "print.key" in printed:
+        arguments += ["--format", "key-value"]
+    return arguments if separator is None else [*arguments, "--key-separator", separator]
+
+
+def _producer_properties(properties: Properties) -> list[str]:
+    arguments: list[str] = []
+    for name, value in properties.items():
+        if name in _SCHEMA_PROPERTIES:
+            arguments += [_SCHEMA_PROPERTIES[name], value]
+        elif name.removesuffix(".file") in ("key.schema", "value.schema"):
+            part = name.partition(".")[0]
+            raise typer.BadParameter(
+                f"this command registers no schemas. Register it for the subject TOPIC-{part} and leave out {name}, "
+                f"or name a registered one with --property {part}.schema.id=ID",
+                param_hint="--property",
+            )
+        elif (name, value) not in (("parse.key", "true"), ("parse.key", "false")) and name != "key.separator":
+            raise KeyError(f"{name}={value}")
+    # Like Kafka's tool, ignore the separator without parse.key.
+    if properties.get("parse.key") == "true":
+        arguments += ["--key-separator", properties.get("key.separator", "\t")]
+    return arguments
+
+
+# The properties of Confluent's kafka-avro-console-producer, and our options for them.
+_SCHEMA_PROPERTIES = {
+    "schema.registry.url": "--schema-registry",
+    "value.schema.id": "--schema-id",
+    "key.schema.id": "--key-schema-id",
+}
+_QUOTAS = Translation(flags={"--alter": ()}, options={"--add-config": ()}, rewrite=quota_entities)
+_TOPIC = Translation(options={"--topic": ()})
+_TOPICS = Translation(options={"--topic": ()}, rewrite=names_or_patterns)
+_USER = Translation(options={"--entity-name": ()})
+_GROUP = Translation(options={"--group": ()})
+_PLAN = Translation(options={"--reassignment-json-file": ()})
+_BROKERS = {"--broker-list": ("--bootstrap-server",)}
+_ACLS = Translation(
+    # Since Kafka 2.8, idempotent producers need no permission of their own. Ours delete without a question.
+    flags={"--idempotent": (), "--force": ()},
+    options={
+        "--allow-principal": ("--allow",),
+        "--deny-principal": ("--deny",),
+        "--resource-pattern-type": ("--pattern",),
+    },
+)
+
+TRANSLATIONS: Mapping[str, Translation] = {
+    # kafka-server-start server.properties --override num.partitions=8
+    "serve": Translation(
+        options={"--override": ("--set",)},
+        first_argument=("--config",),
+    ),
+    "consume": Translation(
+        # The short options are those of kcat. This command stops at the end of the topic without -e.
+        flags={
+            "--from-beginning": ("--from", "beginning"),
+            "-C": (),
+            "-e": (),
+            "-q": (),
+            "-u": (),
+            "-J": ("--json",),
+        },
+        options={
+            "--topic": (),
+            "-t": (),
+            "-c": ("--max-messages",),
+            "--num": ("--max-messages",),
+            "--limit": ("--max-messages",),
+            "--offset": ("--from",),
+            "--consumer.config": ("--command-config",),
+            **_BROKERS,
+        },
+        property_options=("--property", "--formatter-property"),
+        properties=_consumer_properties,
+        unsupported={
+            "--timeout-ms": "this command stops at the end of the topic, unless --follow is given",
+            "--tail": "use --from -5 for the last 5 records of each partition",
+            "--output": "use --format json, or another format",
+            "--grep": "search in the output, as in `millstream consume orders | grep text`",
+            **dict.fromkeys(
+                ("--include", "--whitelist"),
+                "this command reads one topic. `millstream topics list --matching REGEX` shows which ones match",
+            ),
+        },
+        rewrite=consumer_options,
+    ),
+    "produce": Translation(
+        flags={"-P": (), "-Z": ("--tombstones",), "--sync": ()},
+        options={
+            "--topic": (),
+            "-t": (),
+            "-l": ("--file",),
+            "--compression-codec": ("--compression",),
+            "--request-required-acks": ("--acks",),
+            "--producer.config": ("--command-config",),
+            **_BROKERS,
+        },
+        property_options=("--property", "--reader-property"),
+        properties=_producer_properties,
+        unsupported=dict.fromkeys(
+            ("--message", "--value"), "values are read from standard input: echo hello | millstream produce greetings"
+        ),
+        rewrite=producer_options,
+    ),
+    "offsets": Translation(
+        options={"--topic": (), "--time": ("--at",), **_BROKERS},
+        flags={"--exclude-internal-topics": ("--exclude-internal",)},
+        unsupported=dict.fromkeys(
+            ("--partitions", "--topic-partitions"), "name partitions as in orders:0,1, or use --matching 'orders.*'"
+        ),
+        rewrite=names_or_patterns,
+    ),
+    "topics list": Translation(flags={"--exclude-internal": ()}, rewrite=name_filters),
+    "topics create": _TOPIC,
+    "topics describe": Translation(
+        options={"--topic": ()},
+        unsupported=dict.fromkeys(
+            ("--under-replicated-partitions", "--unavailable-partitions", "--under-min-isr-partitions"),
+            "`millstream cluster health` names the partitions that are not in sync",
+        ),
+        rewrite=names_or_patterns,
+    ),
+    "topics alter": _TOPICS,
+    "topics delete": _TOPICS,
+    # kafka-delete-records asks for no confirmation.
+    "records delete": Translation(
+        options={"--offset-json-file": ("--yes", "--file"), "--offset": ("--to-offset",)},
+        unsupported=dict.fromkeys(("--partition", "-p"), "name it with the topic: orders:0"),
+    ),
+    "groups list": Translation(unsupported={"--state": "`millstream groups list` shows the states"}),
+    "groups describe": Translation(flags={"--offsets": (), "--verbose": ()}, options={"--group": ()}),
+    "groups delete": _GROUP,
+    "groups delete-offsets": _GROUP,
+    "groups reset-offsets": _GROUP,
+    "acls list": _ACLS,
+    "acls create": _ACLS,
+    "acls delete": _ACLS,
+    "users list": _USER,
+    "users alter": _USER,
+    "users set": Translation(
+        unsupported=dict.fromkeys(
+            ("--password", "-p"),
+            "others could see it. The command asks for it, or reads it from standard input: < password.txt",
+        )
+    ),
+    "quotas list": Translation(rewrite=quota_filter),
+    "quotas set": _QUOTAS,
+    "quotas delete": _QUOTAS,
+    "configs describe": Translation(rewrite=config_entity),
+    "configs alter": Translation(rewrite=config_entity),
+    "partitions plan": Translation(options={"--broker-list": ("--to",)}, rewrite=moved_topics),
+    "partitions apply": _PLAN,
+    "partitions status": _PLAN,
+    "partitions cancel": Translation(rewrite=moved_partitions),
+    "partitions elect-leaders": Translation(
+        flags={"--all-topic-partitions": ()}, options={"--admin.config": ("--command-config",)}, rewrite=election
+    ),
+    "quorum describe": Translation(flags={"--replication": ()}),
+    "quorum add": Translation(rewrite=new_voter),
+    "quorum remove": Translation(options={"--controller-id": (), "--controller-directory-id": ("--directory-id",)}),
+    "features upgrade": Translation(rewrite=feature_levels),
+    "features downgrade": Translation(rewrite=feature_levels),
+    "cluster unregister": Translation(options={"--id": ()}),
+    "transactions describe": Translation(options={"--transactional-id": ()}),
+    "transactions find-hanging": Translation(
+        options={"--topic": ()}, unsupported={"--broker-id": "this command searches the partitions of all brokers"}
+    ),
+    "transactions abort": Translation(
+        options={"--topic": ()},
+        unsupported=dict.fromkeys(
+            ("--producer-id", "--producer-epoch", "--coordinator-epoch"), "use --start-offset; brokers need Kafka 3.0"
+        ),
+    ),
+}
+
+# Kafka's tools have an option for these actions (`--list`), or a subcommand that may follow other options. Ours have a
+# subcommand, which comes first.
+ACTIONS: Mapping[str, Mapping[str, str]] = {
+    "users": {"--describe": "list", "--alter": "alter"},
+    "configs": {"--describe": "describe", "--alter": "alter"},
+    "topics": {
+        "--list": "list --names",
+        "--create": "create",
+        "--describe": "describe",
+        "--alter": "alter",
+        "--delete": "delete",
+    },
+    "groups": {
+        "--list": "list --names",
+        "--describe": "describe",
+        "--delete": "delete",
+        "--delete-offsets": "delete-offsets",
+        "--reset-offsets": "reset-offsets",
+    },
+    "acls": {"--list": "list", "--add": "create", "--remove": "delete"},
+    "quotas": {"--describe": "list", "--delete-config": "delete", "--alter": "set"},
+    "transactions": {name: name for name in ("list", "describe", "find-hanging", "abort")},
+    "partitions": {
+        "--generate": "plan",
+        "--execute": "apply",
+        "--verify": "status",
+        "--cancel": "cancel",
+        "--list": "list",
+    },
+    "quorum": {"describe": "describe", "add-controller": "add", "remove-controller": "remove"},
+    "features": {"describe": "list", "upgrade": "upgrade", "downgrade": "downgrade", "disable": "downgrade"},
+    "cluster": {"cluster-id": "id", "list-endpoints": "describe", "unregister": "unregister"},
+}

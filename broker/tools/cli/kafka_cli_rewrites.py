@@ -1,0 +1,201 @@
+"""Options of Kafka's tools that depend on each other, or that name a file. Each function returns our arguments."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+import typer
+
+from millstream.broker.config.properties import read_properties_file
+from millstream.broker.tools.cli.reassignment_files import read_partitions, read_topics
+from millstream.protocol.primitives import STRING_SIZE_MAX
+
+# The levels of metadata.version that Kafka's releases use.
+RELEASES = {
+    "4.0": 25,
+    "4.0-IV3": 25,
+    "4.1-IV0": 26,
+    "4.1": 27,
+    "4.1-IV1": 27,
+    "4.2-IV0": 28,
+    "4.2": 29,
+    "4.2-IV1": 29,
+    "4.3": 30,
+    "4.3-IV0": 30,
+    "4.4-IV0": 31,
+}
+
+_QUOTA_ENTITIES = {"users": "--user", "clients": "--client", "ips": "--ip"}
+_QUOTA_OPTIONS = {f"{option}{end}" for option in _QUOTA_ENTITIES.values() for end in ("", "-defaults")}
+_CONFIG_ENTITIES = {
+    "topics": "topic",
+    "brokers": "broker",
+    "broker-loggers": "logger",
+    "groups": "group",
+    "client-metrics": "client-metrics",
+}
+# Matches the name of a setting. Names of loggers are settings, too.
+_SETTING_NAME = re.compile(r"[\w.$-]{1,500}")
+# Matches the commas between settings, but not those inside of brackets: a=1,b=[2,3]
+_COMMA = re.compile(r",(?![^\[]*\])")
+
+
+def names_quota_entity(arguments: Sequence[str]) -> bool:
+    """Whether the options of kafka-configs are for users, clients or ips."""
+    values = [value for option in _take(list(arguments), "--entity-type") for value in option.split(",")]
+    options = {argument.partition("=")[0] for argument in arguments}
+    return not _QUOTA_ENTITIES.keys().isdisjoint(values) or not _QUOTA_OPTIONS.isdisjoint(options)
+
+
+def quota_filter(arguments: Sequence[str]) -> list[str]:
+    """Like `quota_entities`, but types may have no name."""
+    return quota_entities(arguments, is_filter=True)
+
+
+def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list[str]:
+    """Replace `--entity-type users --entity-name alice` with `--user alice`. Types and names are paired in order."""
+    types: list[str] = []
+    names: list[str | None] = []
+    rest: list[str] = []
+    given = list(arguments)
+    quotas = [f"{key}={value}" for path in _take(given, "--add-config-file") for key, value in _in_file(path)]
+    remaining = iter([*quotas, *given])
+    for argument in remaining:
+        option, has_value, value = argument.partition("=")
+        if option == "--entity-default":
+            names.append(None)
+        elif option == "--entity-type":
+            types.append(value if has_value else next(remaining, ""))
+        elif option == "--entity-name":
+            names.append(value if has_value else next(remaining, ""))
+        else:
+            rest.append(argument)
+    if not set(types) <= _QUOTA_ENTITIES.keys():
+        raise typer.BadParameter(
+            "quotas are for users, clients and ips; `millstream configs` has the settings of topics and brokers",
+            param_hint="--entity-type",
+        )
+    if is_filter or not names:
+        del types[len(names) :]  # the quotas for all names are listed
+    if len(types) != len(names):
+        raise typer.BadParameter("each --entity-type needs one --entity-name or --entity-default")
+    for entity_type, name in zip(types, names, strict=True):
+        option = _QUOTA_ENTITIES[entity_type]
+        rest += [f"{option}-defaults"] if name is None else [option, name]
+    return rest
+
+
+def _in_file(path: str) -> Iterable[tuple[str, str]]:
+    """The settings in a properties file. As in Kafka, brackets around a list are optional."""
+    settings = read_properties_file(path)
+    for key, value in settings.items():
+        if not _SETTING_NAME.fullmatch(key):
+            raise typer.BadParameter(f"{path} must have lines of the form name=value, with the names of settings")
+        if len(value.encode(errors="replace")) > STRING_SIZE_MAX:
+            raise typer.BadParameter(f"{path} has a value of more than {STRING_SIZE_MAX:,} bytes")
+    return [(key, value.removeprefix("[").removesuffix("]")) for key, value in settings.items()]
+
+
+def config_entity(arguments: Sequence[str]) -> list[str]:
+    """Replace `--entity-type topics --entity-name orders` or `--topic orders` with `topic orders`."""
+    rest = list(arguments)
+    types = _take(rest, "--entity-type")
+    names = _take(rest, "--entity-name")
+    for entity_type in _CONFIG_ENTITIES:
+        if found := _take(rest, f"--{entity_type.removesuffix('s')}"):
+            types, names = [entity_type], found
+    if "--entity-default" in rest:
+        rest.remove("--entity-default")
+    if types and types[0] not in _CONFIG_ENTITIES:
+        raise typer.BadParameter(
+            "use `millstream quotas` for the quotas of users, clients and ips, and `millstream users` for passwords",
+            param_hint="--entity-type",
+        )
+    for path in _take(rest, "--add-config-file"):
+        for key, value in _in_file(path):
+            rest += ["--set", f"{key}={value}"]
+    for option, ours in (("--add-config", "--set"), ("--delete-config", "--delete")):
+        for settings in _take(rest, option):
+            for setting in _COMMA.split(settings):
+                key, separator, value = setting.strip().partition("=")
+                rest += [ours, f"{key}{separator}{value.removeprefix('[').removesuffix(']')}"]
+    return [_CONFIG_ENTITIES[types[0]], *names, *rest] if types else rest
+
+
+def moved_topics(arguments: Sequence[str]) -> list[str]:
+    """Replace `--topics-to-move-json-file` with the topics in the file."""
+    rest = list(arguments)
+    return [topic for path in _take(rest, "--topics-to-move-json-file") for topic in read_topics(path)] + rest
+
+
+def moved_partitions(arguments: Sequence[str]) -> list[str]:
+    """Replace `--reassignment-json-file` with the partitions in the file."""
+    rest = list(arguments)
+    return [name for path in _take(rest, "--reassignment-json-file") for name in read_partitions(path)] + rest
+
+
+def election(arguments: Sequence[str]) -> list[str]:
+    """The options of kafka-leader-election. It asks for no confirmation."""
+    rest = list(arguments)
+    if "unclean" in [value.lower() for value in _take(rest, "--election-type")]:
+        rest += ["--unclean", "--yes"]
+    topics, partitions = _take(rest, "--topic"), _take(rest, "--partition")
+    if len(topics) != len(partitions):
+        raise typer.BadParameter("--topic and --partition belong together")
+    files = _take(rest, "--path-to-json-file")
+    names = [f"{topic}:{partition}" for topic, partition in zip(topics, partitions, strict=True)]
+    return names + [name for path in files for name in read_partitions(path)] + rest
+
+
+def feature_levels(arguments: Sequence[str]) -> list[str]:
+    """The options of kafka-features, which changes the levels unless it is called with --dry-run."""
+    rest = list(arguments)
+    # `disable` has no levels.
+    levels = [level if "=" in level else f"{level}=0" for level in _take(rest, "--feature")]
+    for release in _take(rest, "--metadata"):
+        levels.append(f"metadata.version={_metadata_version(release)}")
+    for release in _take(rest, "--release-version"):
+        metadata_version = _metadata_version(release)
+        levels += [f"metadata.version={metadata_version}", "transaction.version=2", "group.version=1"]
+        if metadata_version >= RELEASES["4.2"]:
+            # New clusters have share.version=2, which this command must not lower.
+            share_version = 2 if metadata_version >= RELEASES["4.3"] else 1
+            levels += [f"share.version={share_version}", "streams.version=1"]
+    # The last of --execute and --dry-run counts.
+    return ["--execute", *levels, *rest] if levels else rest
+
+
+def _metadata_version(release: str) -> int:
+    if release not in RELEASES:
+        raise typer.BadParameter(f"{release!r} is not one of the known releases: {', '.join(RELEASES)}")
+    return RELEASES[release]
+
+
+def new_voter(arguments: Sequence[str]) -> list[str]:
+    """kafka-metadata-quorum add-controller finds the id of the node in its configuration, the --command-config."""
+    rest = list(arguments)
+    if any(argument.isdecimal() for argument in rest):
+        return rest
+    for path in _take(list(rest), "--command-config"):
+        if node_id := read_properties_file(path).get("node.id"):
+            return [node_id, *rest]
+    return rest
+
+
+def _take(arguments: list[str], option: str) -> list[str]:
+    """Remove an option from the arguments. Returns its values."""
+    values: list[str] = []
+    position = 0
+    while position < len(arguments):
+        name, has_value, value = arguments[position].partition("=")
+        if name != option:
+            position += 1
+            continue
+        del arguments[position]
+        if not has_value:
+            if position == len(arguments):
+                raise typer.BadParameter("a value is missing", param_hint=option)
+            value = arguments.pop(position)
+        values.append(value)
+    return values

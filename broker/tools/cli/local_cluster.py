@@ -1,0 +1,419 @@
+"""A cluster on this machine, with one process for each node.
+
+    DIRECTORY/cluster.json               the nodes and their ports
+    DIRECTORY/node-1/node.properties     configuration; works with `millstream serve --config`, too
+    DIRECTORY/node-1/data                data directory
+    DIRECTORY/node-1/node.log            log output
+
+The nodes are forked from this process, so the program is loaded only once. On macOS, each loads it again, because the
+system's libraries may crash in a forked process. Each node shuts down when its parent exits, for whatever reason: it
+then reads the end of file from a pipe that the parent held open.
+
+This process keeps every port of the cluster bound (local_ports.py).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import logging
+import os
+import select
+import signal
+import sys
+import threading
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config.node_settings import SETUP_FILE
+from millstream.broker.config.properties import escape_value, read_properties_file
+from millstream.broker.platform.data_directory import write_private
+from millstream.broker.tools.cli.local_ports import HttpPorts, ReservedPorts
+from millstream.broker.tools.cli.node_log import log_to_stderr
+from millstream.broker.tools.cli.output import counted, os_error_text
+from millstream.wal import StorageError
+
+if TYPE_CHECKING:
+    from millstream.broker.tools.cli.local_security import LocalSecurity
+
+READY_TIMEOUT_S = 60.0
+STOP_TIMEOUT_S = 15.0
+PLAN_FILE = "cluster.json"
+# What a node writes to its parent, once: that it is ready, or that it refuses the start, and then why.
+READY, REFUSED = b"R", b"E"
+REPORT_BYTES_MAX = 4096
+# Exists in clusters that were started with `--secure`.
+SECURITY_DIRECTORY = "security"
+# Upper limit of the file descriptors that a forked node closes.
+OPEN_FILES_MAX = 4096
+# From Linux's <sys/prctl.h>.
+PR_SET_PDEATHSIG = 1
+# Runs a node of macOS with the code of its parent, wherever that was imported from.
+_PROGRAM = (
+    "import sys; sys.path.append({!r}); from millstream.broker.tools.cli.local_cluster import {function}; {function}()"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class NodePlan:
+    """A node and its ports, as saved in cluster.json."""
+
+    node_id: int
+    client_port: int
+    controller_port: int
+
+
+class Interrupted(ClientError):
+    """The start of nodes was interrupted."""
+
+
+class LocalCluster:
+    """Starts, stops and pauses the nodes.
+
+    `first_port` 0 means any free ports. An existing `directory` keeps its ports; `first_port` is then ignored.
+    If `is_secure`, the cluster has TLS and logins, with certificates and users in `directory`. If `has_console`, each
+    node has a console. Raises ConfigError or ClientError before anything in `directory` has changed.
+    `interrupt` is a file descriptor. When it becomes readable, `start` stops waiting and raises Interrupted.
+    """
+
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        node_count: int,
+        first_port: int,
+        settings: Mapping[str, str],
+        interrupt: int | None = None,
+        is_secure: bool = False,
+        has_console: bool = False,
+    ) -> None:
+        self.directory = directory
+        self._interrupts = [] if interrupt is None else [interrupt]
+        self._settings = dict(settings)
+        if settings.get(SETUP_FILE):
+            # So that node.properties works in any directory.
+            self._settings[SETUP_FILE] = os.path.abspath(settings[SETUP_FILE])
+        self._running: dict[int, _Process] = {}
+        self._paused: set[int] = set()
+        self._reserved = ReservedPorts()
+        try:
+            self.plan = _plan(directory, node_count, first_port, self._reserved)
+            self.security = self._security(is_secure=is_secure)
+            config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
+            if config.setup_file or config.create_topics:
+                from millstream.broker.metadata import EMPTY_IMAGE
+                from millstream.broker.node.setup_checks import checked_setup
+
+                metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
+                checked_setup(config, metadata=metadata, brokers_max=node_count)
+            self._http_ports = HttpPorts(
+                config,
+                self._reserved,
+                chosen=settings.keys(),
+                node_count=node_count,
+                uses_usual_ports=bool(first_port),
+                has_console=has_console,
+            )
+        except BaseException:
+            self._reserved.close()
+            raise
+        self._reserved.hand_over()
+        self._write_files()
+
+    @property
+    def bootstrap(self) -> str:
+        return ",".join(f"127.0.0.1:{node.client_port}" for node in self.plan)
+
+    @property
+    def schema_registry(self) -> str:
+        """The addresses of all schema registries, as their clients take them. Empty if there are none."""
+        return ",".join(self._http_ports.registry_urls)
+
+    @property
+    def consoles(self) -> list[str]:
+        """The address of each node's console. Each one shows the whole cluster."""
+        return self._http_ports.console_urls
+
+    @property
+    def node_ids(self) -> list[int]:
+        return [node.node_id for node in self.plan]
+
+    def state_of(self, node_id: int) -> str:
+        process = self._running.get(node_id)
+        if process is None:
+            return "stopped"
+        status = process.poll()
+        if status is None:
+            return f"{'paused' if node_id in self._paused else 'running'}, pid {process.pid}"
+        del self._running[node_id]
+        return f"exited with status {status}"
+
+    def is_serving(self, node_id: int) -> bool:
+        return self.state_of(node_id).startswith("running")
+
+    def start(self, node_ids: Sequence[int]) -> None:
+        """Start nodes and wait until they are ready. Raises ClientError as soon as one fails."""
+        self.launch(node_ids)
+        deadline = time.monotonic() + READY_TIMEOUT_S
+        starting = {self._running[node_id].reports: node_id for node_id in node_ids}
+        while starting:
+            wait_s = max(0.0, deadline - time.monotonic())
+            readable, _, _ = select.select([*starting, *self._interrupts], [], [], wait_s)
+            if not readable:
+                raise self._not_started(min(starting.values()), f"it was not ready after {READY_TIMEOUT_S:g} s")
+            if starting.keys().isdisjoint(readable):
+                raise Interrupted("interrupted while nodes were starting")
+            for reports in starting.keys() & readable:
+                node_id, report = starting.pop(reports), os.read(reports, REPORT_BYTES_MAX)
+                if report.startswith(REFUSED):
+                    raise ClientError(f"node {node_id} did not start: {report[1:].decode(errors='replace')}")
+                if not report:
+                    raise self._not_started(node_id, "its process has ended")
+
+    def _not_started(self, node_id: int, reason: str) -> ClientError:
+        path = self.log_path(node_id)
+        lines = path.read_text(errors="replace").splitlines() if path.exists() else []
+        last = f". Its log {path} ends with: {lines[-1]}" if lines else ""
+        return ClientError(f"node {node_id} did not start: {reason}{last}")
+
+    def launch(self, node_ids: Sequence[int]) -> None:
+        """Start nodes without waiting. They become ready when a majority of all nodes runs."""
+        for node_id in node_ids:
+            if self._running.get(node_id) is not None and self._running[node_id].poll() is None:
+                raise ClientError(f"node {node_id} is already running")
+            self._paused.discard(node_id)
+            self._running[node_id] = _Process(self._path(node_id) / "node.properties", self.log_path(node_id))
+
+    def stop(self, node_ids: Sequence[int], number: signal.Signals = signal.SIGTERM) -> None:
+        """Send a signal to nodes and wait until their processes have exited."""
+        self._paused.difference_update(node_ids)
+        stopping = {node_id: self._running.pop(node_id) for node_id in node_ids if node_id in self._running}
+        for process in stopping.values():
+            process.send(number)
+            process.send(signal.SIGCONT)  # a paused process handles no other signal than SIGKILL
+        deadline = time.monotonic() + STOP_TIMEOUT_S
+        for process in stopping.values():
+            process.wait_until_exited(deadline)
+
+    def close(self) -> None:
+        """Release the ports. The end of this process does that, too."""
+        self._reserved.close()
+
+    def pause(self, node_id: int) -> None:
+        if node_id in self._running:
+            self._running[node_id].send(signal.SIGSTOP)
+            self._paused.add(node_id)
+
+    def resume(self, node_id: int) -> None:
+        if node_id in self._running:
+            self._running[node_id].send(signal.SIGCONT)
+            self._paused.discard(node_id)
+
+    def log_path(self, node_id: int) -> Path:
+        return self._path(node_id) / "node.log"
+
+    def data_directory(self, node_id: int) -> Path:
+        return self._path(node_id) / "data"
+
+    def _path(self, node_id: int) -> Path:
+        return self.directory / f"node-{node_id}"
+
+    def _has_data(self, node: NodePlan) -> bool:
+        return self.data_directory(node.node_id).exists()
+
+    def _security(self, *, is_secure: bool) -> LocalSecurity | None:
+        has_security = (self.directory / SECURITY_DIRECTORY).exists()
+        if is_secure and not has_security and any(self._has_data(node) for node in self.plan):
+            # The users are created together with the cluster.
+            raise ClientError(
+                f"the cluster in {self.directory} has no logins, and --secure cannot add them: choose another "
+                "directory with --data"
+            )
+        if not (is_secure or has_security):
+            return None
+        # Imported late: most clusters do not need it.
+        from millstream.broker.tools.cli.local_security import LocalSecurity
+
+        return LocalSecurity(self.directory)
+
+    def _settings_of(self, node: NodePlan) -> dict[str, str]:
+        return {
+            "node.id": str(node.node_id),
+            "process.roles": "broker,controller",
+            "listeners": f"PLAINTEXT://127.0.0.1:{node.client_port},CONTROLLER://127.0.0.1:{node.controller_port}",
+            "controller.listener.names": "CONTROLLER",
+            "controller.quorum.voters": ",".join(f"{n.node_id}@127.0.0.1:{n.controller_port}" for n in self.plan),
+            "log.dirs": str(self.data_directory(node.node_id).resolve()),
+            "min.insync.replicas": str(min(3, len(self.plan)) // 2 + 1),
+            **({} if self.security is None else self.security.node_settings(node.client_port, node.controller_port)),
+            **self._settings,
+        }
+
+    def _write_files(self) -> None:
+        self.directory.mkdir(parents=True, exist_ok=True)
+        if not (self.directory / PLAN_FILE).exists():
+            nodes = [[node.node_id, node.client_port, node.controller_port] for node in self.plan]
+            (self.directory / PLAN_FILE).write_text(json.dumps({"nodes": nodes}) + "\n")
+        if self.security is not None:
+            self.security.write_files()
+        for index, node in enumerate(self.plan):
+            settings = self._settings_of(node) | self._http_ports.settings_of(index)
+            path = self._path(node.node_id)
+            path.mkdir(exist_ok=True)
+            if self.security is not None:
+                self.security.add_users(path / "data")
+            lines = [f"{key}={escape_value(value)}\n" for key, value in settings.items()]
+            write_private(path / "node.properties", "".join(lines))
+
+
+def _plan(directory: Path, node_count: int, first_port: int, reserved: ReservedPorts) -> list[NodePlan]:
+    """The nodes with their ports. An existing cluster keeps its ports."""
+    path = directory / PLAN_FILE
+    if path.exists():
+        known = [NodePlan(*entry) for entry in json.loads(path.read_text())["nodes"]]
+        if len(known) != node_count:
+            raise ClientError(
+                f"{directory} contains a cluster of {counted(len(known), 'node')}; start it with --nodes {len(known)}, "
+                "or give another directory with --data"
+            )
+        for node in known:
+            for port in (node.client_port, node.controller_port):
+                reserved.reserve(port, f"start a new cluster in another directory than {directory}")
+        return known
+    wanted = range(first_port, first_port + 2 * node_count) if first_port else [0] * (2 * node_count)
+    ports = [reserved.reserve(port, "give another --port") for port in wanted]
+    return [NodePlan(number + 1, ports[number], ports[node_count + number]) for number in range(node_count)]
+
+
+class _Process:
+    """A forked process that runs one node."""
+
+    def __init__(self, properties: Path, log_path: Path) -> None:
+        config = BrokerConfig.from_properties(read_properties_file(str(properties)))
+        ready_reader, ready_writer = os.pipe()
+        # The parent holds the write end open for as long as it lives.
+        parent_reader, self._parent_writer = os.pipe()
+        self.pid = os.fork()
+        if self.pid == 0:
+            os.close(ready_reader)
+            os.close(self._parent_writer)
+            _run(properties, config, log_path, ready_writer, parent_reader)
+        os.close(ready_writer)
+        os.close(parent_reader)
+        # Has READY or REFUSED, or ends with the process.
+        self.reports = ready_reader
+        self._status: int | None = None
+
+    def poll(self) -> int | None:
+        """The exit status, or None while the process runs."""
+        if self._status is None:
+            pid, status = os.waitpid(self.pid, os.WNOHANG)
+            if pid:
+                self._set_exited(status)
+        return self._status
+
+    def send(self, number: signal.Signals) -> None:
+        if self.poll() is None:
+            os.kill(self.pid, number)
+
+    def wait_until_exited(self, deadline: float) -> None:
+        """Kills the process if it has not exited by `deadline`."""
+        while self.poll() is None:
+            if time.monotonic() > deadline:
+                os.kill(self.pid, signal.SIGKILL)
+                self._set_exited(os.waitpid(self.pid, 0)[1])
+                return
+            time.sleep(0.01)
+
+    def _set_exited(self, status: int) -> None:
+        self._status = os.waitstatus_to_exitcode(status)
+        os.close(self.reports)
+        os.close(self._parent_writer)
+
+
+def _run(properties: Path, config: BrokerConfig, log_path: Path, ready_writer: int, parent_reader: int) -> None:
+    """Run the node in the child process. Never returns."""
+    try:
+        # A session of its own: Ctrl-C on the terminal reaches only the parent, which then stops the nodes.
+        os.setsid()
+        log = os.open(log_path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
+        null = os.open(os.devnull, os.O_RDONLY)
+        for source, target in ((null, 0), (log, 1), (log, 2)):
+            os.dup2(source, target)
+        signal.set_wakeup_fd(-1)  # inherited from the parent, like the file descriptors
+        _close_all_except(ready_writer, parent_reader)
+        if sys.platform == "darwin":
+            _load_program_again(properties, ready_writer, parent_reader)
+        _resume_when_parent_exits()
+        _serve(config, ready_writer, parent_reader)
+    finally:
+        os._exit(1)
+
+
+def _load_program_again(properties: Path, *descriptors: int) -> None:
+    """Replace the program of this process by a new one, which runs `run_loaded_node`. Never returns."""
+    for each in descriptors:
+        os.set_inheritable(each, True)
+    program = _PROGRAM.format(str(Path(__file__).parents[4]), function=run_loaded_node.__name__)
+    os.execv(sys.executable, [sys.executable, "-P", "-c", program, str(properties), *map(str, descriptors)])
+
+
+def run_loaded_node() -> None:
+    """Run the node that the arguments of this process describe. Never returns."""
+    properties, *descriptors = sys.argv[1:]
+    _serve(BrokerConfig.from_properties(read_properties_file(properties)), *map(int, descriptors))
+
+
+def _serve(config: BrokerConfig, ready_writer: int, parent_reader: int) -> None:
+    status = 1
+    logger = logging.getLogger("millstream")
+    try:
+        log_to_stderr("INFO")
+        threading.Thread(target=_stop_when_parent_exits, args=(parent_reader,), daemon=True).start()
+        from millstream.broker.node.process import REFUSALS, run_node
+
+        try:
+            status = run_node(config, on_ready=lambda node: _report_ready(ready_writer))
+        except (*REFUSALS, ClientError, ConfigError, StorageError, OSError) as error:
+            reason = os_error_text(error) if isinstance(error, OSError) else str(error)
+            logger.error("%s", reason)
+            os.write(ready_writer, (REFUSED + reason.encode(errors="replace"))[:REPORT_BYTES_MAX])
+    except BaseException:
+        logger.exception("The node failed.")
+    finally:
+        os._exit(status)
+
+
+def _close_all_except(*kept: int) -> None:
+    """Close the file descriptors inherited from the parent.
+
+    They include the write ends of other nodes' pipes; if these stayed open, those nodes would not notice that the
+    parent has exited.
+    """
+    begin = 3
+    for fd in sorted(kept):
+        os.closerange(begin, fd)
+        begin = fd + 1
+    os.closerange(begin, OPEN_FILES_MAX)
+
+
+def _resume_when_parent_exits() -> None:
+    """Ask for SIGCONT when the parent exits.
+
+    A paused node could not shut down when its parent has exited. Only Linux can send a signal then."""
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGCONT)
+
+
+def _report_ready(ready_writer: int) -> None:
+    os.write(ready_writer, READY)
+
+
+def _stop_when_parent_exits(parent_reader: int) -> None:
+    os.read(parent_reader, 1)  # returns at the end of file, when the parent has exited
+    os.kill(os.getpid(), signal.SIGTERM)

@@ -1,0 +1,68 @@
+"""`millstream mirrors`: copy topics from another cluster, watch the mirrored topics, and make them ordinary."""
+
+from __future__ import annotations
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.mirrors import ChangeTopics, DeleteMirror, Outcome, send_command
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.mirrors_create import alter, create
+from millstream.broker.tools.cli.mirrors_options import DryRun, Name, Topics
+from millstream.broker.tools.cli.mirrors_promote import compare_with_source, copy_late, failover, promote, sync
+from millstream.broker.tools.cli.mirrors_status import list_all, status
+from millstream.broker.tools.cli.mirrors_verify import verify
+from millstream.broker.tools.cli.output import counted, say
+
+app = typer.Typer(
+    cls=KafkaGroup,
+    no_args_is_help=True,
+    help="Copy topics from another cluster at equal offsets, and move to the copy.",
+)
+app.command("create", cls=KafkaCommand)(create)
+app.command("alter", cls=KafkaCommand)(alter)
+app.command("list", cls=KafkaCommand)(list_all)
+app.command("status", cls=KafkaCommand)(status)
+
+
+@app.command("pause", cls=KafkaCommand)
+def pause(client: Client, name: Name, topics: Topics = ".*") -> None:
+    """Stop copying until `resume`. The copies stay readable."""
+    _change(client, ChangeTopics(name, "pause", topics), "Paused")
+
+
+@app.command("resume", cls=KafkaCommand)
+def resume(client: Client, name: Name, topics: Topics = ".*") -> None:
+    """Continue to copy after `pause`."""
+    _change(client, ChangeTopics(name, "resume", topics), "Resumed")
+
+
+@app.command("recover", cls=KafkaCommand)
+def recover(client: Client, name: Name, topics: Topics = ".*") -> None:
+    """Continue with copies that have failed. Their records that the source lacks are deleted."""
+    _change(client, ChangeTopics(name, "recover", topics), "Recovering")
+
+
+def _change(client: Client, command: ChangeTopics, done: str) -> None:
+    outcome = send_command(client, command, Outcome)
+    for refusal in outcome.refusals:
+        say(f"Unchanged: {refusal}")
+    say(f"{done} {counted(len(outcome.topics), 'topic')}.")
+
+
+app.command("sync", cls=KafkaCommand)(sync)
+app.command("promote", cls=KafkaCommand)(promote)
+app.command("failover", cls=KafkaCommand)(failover)
+app.command("verify", cls=KafkaCommand)(verify)
+app.command("copy-late", cls=KafkaCommand)(copy_late)
+
+
+@app.command("delete", cls=KafkaCommand)
+def delete(client: Client, name: Name, dry_run: DryRun = False) -> None:
+    """Delete a mirror. Its copies must be promoted first. No topic is deleted."""
+    late = compare_with_source(client, ChangeTopics(name, "compare-briefly")).refusals
+    outcome = send_command(client, DeleteMirror(name, dry_run), Outcome)
+    deleted, kept = ("This would delete", "keep") if dry_run else ("Deleted", "kept")
+    say(f"{deleted} {name}, and {kept} {counted(len(outcome.topics), 'topic')} with all records.")
+    for message in [*outcome.messages, *late]:
+        say(message)

@@ -1,0 +1,298 @@
+"""Command-line options that several commands share, and parsers for their values.
+
+A command with a parameter `client: Client` has the options that name the cluster: see `with_client`.
+"""
+
+from __future__ import annotations
+
+import inspect
+import shlex
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from functools import wraps
+from typing import Annotated, Any, get_type_hints
+
+import typer
+
+from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, UnknownTopic, Unreachable
+from millstream.broker.times import check_milliseconds, iso_milliseconds
+from millstream.broker.tools.cli.output import say
+from millstream.protocol import KafkaError, TopicPartition
+
+Json = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
+NamesOnly = Annotated[bool, typer.Option("--names", help="Print only the names, one on each line.")]
+NodeId = Annotated[int, typer.Argument(metavar="NODE", help="Id of the node.")]
+NamedPartitions = Annotated[
+    list[str], typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions.")
+]
+# Topics as an option, for commands that already have arguments.
+TOPIC_OPTION = typer.Option(
+    "--topic", "-t", metavar="TOPIC[:PARTITION,...]", help="Topic, or some of its partitions. Can be repeated."
+)
+Yes = Annotated[bool, typer.Option("--yes", help="Do not ask for a confirmation.")]
+Throttle = Annotated[
+    int | None,
+    typer.Option("--throttle", min=1, metavar="BYTES", help="Maximum bytes per second that each node copies."),
+]
+
+SCHEMA_REGISTRY_VARIABLE = "MILLSTREAM_SCHEMA_REGISTRY"
+SchemaRegistry = Annotated[
+    str | None,
+    typer.Option(
+        "--schema-registry",
+        "-r",
+        envvar=SCHEMA_REGISTRY_VARIABLE,
+        metavar="URL",
+        help="Schema registry for Avro, JSON Schema and Protobuf, such as http://127.0.0.1:8081.",
+    ),
+]
+
+DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
+DEFAULT_TIMEOUT_S = 15.0
+# Environment variables with the values of these options.
+BOOTSTRAP_VARIABLES = ["MILLSTREAM_BOOTSTRAP_SERVERS", "KAFKA_BOOTSTRAP_SERVERS"]
+COMMAND_CONFIG_VARIABLE = "MILLSTREAM_COMMAND_CONFIG"
+GRANT = "millstream acls create"
+PARTITION_MAX = 2**31 - 1
+
+
+def _cluster_options(
+    *,
+    bootstrap_server: Annotated[
+        str,
+        typer.Option(
+            "--bootstrap-server",
+            "-b",
+            envvar=BOOTSTRAP_VARIABLES,
+            metavar="HOST:PORT,...",
+            help="Address of at least one broker of the cluster.",
+        ),
+    ] = DEFAULT_BOOTSTRAP,
+    timeout: Annotated[
+        float,
+        typer.Option(
+            "--timeout", min=0.1, max=1_000_000, metavar="SECONDS", help="How long to wait for each response."
+        ),
+    ] = DEFAULT_TIMEOUT_S,
+    command_config: Annotated[
+        str | None,
+        typer.Option(
+            "--command-config",
+            envvar=COMMAND_CONFIG_VARIABLE,
+            metavar="FILE",
+            help="Client settings for TLS and the login, in the format of Kafka's client.properties.",
+        ),
+    ] = None,
+) -> None:
+    """The options of `with_client`. They are the parameters of `connected`."""
+
+
+def with_client(command: Callable[..., None]) -> Callable[..., None]:
+    """Replace a parameter of the type Client with the options that name the cluster.
+
+    Other commands are returned unchanged."""
+    hints = get_type_hints(command, include_extras=True)
+    name = next((name for name, hint in hints.items() if hint is Client), None)
+    if name is None:
+        return command
+
+    @wraps(command)
+    def run(**given: Any) -> None:
+        options = {option: given.pop(option) for option in cluster.parameters if option in given}
+        with connected(**options) as client:
+            command(**{name: client}, **given)
+
+    cluster = inspect.signature(_cluster_options)
+    own = [parameter for parameter in inspect.signature(command).parameters.values() if parameter.name != name]
+    _declare(run, [*own, *cluster.parameters.values()], hints | get_type_hints(_cluster_options, include_extras=True))
+    return run
+
+
+def with_options(options: Callable[..., Any]) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """Replace a parameter of a command with several options, which other commands have as well.
+
+    `options` declares them as its parameters, and returns the value of the replaced parameter."""
+    declared = inspect.signature(options).parameters
+    option_hints = get_type_hints(options, include_extras=True)
+    kind = option_hints.pop("return")
+
+    def replace(command: Callable[..., None]) -> Callable[..., None]:
+        hints = get_type_hints(command, include_extras=True)
+        name = next(name for name, hint in hints.items() if hint == kind)
+
+        @wraps(command)
+        def run(**given: Any) -> None:
+            result = options(**{option: given.pop(option) for option in declared})
+            command(**{name: result}, **given)
+
+        signature = inspect.signature(command)
+        parameters = [
+            each
+            for parameter in signature.parameters.values()
+            for each in (declared.values() if parameter.name == name else [parameter])
+        ]
+        _declare(run, parameters, hints | option_hints)
+        return run
+
+    return replace
+
+
+def _declare(command: Callable[..., None], parameters: Sequence[inspect.Parameter], hints: dict[str, Any]) -> None:
+    """Give a command these parameters. Some versions of typer read the types in its signature, others its annotations.
+
+    Both get the evaluated types: those in `parameters` are still text."""
+    typed = [parameter.replace(annotation=hints[parameter.name]) for parameter in parameters]
+    command.__signature__ = inspect.Signature(typed)  # type: ignore[attr-defined]
+    command.__annotations__ = {parameter.name: parameter.annotation for parameter in typed}
+
+
+@contextmanager
+def connected(
+    bootstrap_server: str, timeout: float = DEFAULT_TIMEOUT_S, command_config: str | None = None
+) -> Iterator[Client]:
+    """A client that is closed at the end of the `with` block. Errors say which option may help."""
+    security = None
+    if command_config is not None:
+        # Imported late: most commands run without this option.
+        from millstream.broker.security.client_config import read_client_config
+
+        security = read_client_config(command_config)
+    client = Client(Bootstrap(parse_addresses(bootstrap_server), timeout, security))
+    try:
+        yield client
+    except NoBroker as error:
+        advice = "Start one with `millstream serve`, or give another address with --bootstrap-server"
+        raise NoBroker(f"{error}. {advice}") from None
+    except TimedOut as error:
+        raise TimedOut(f"{error}; --timeout allows more time") from None
+    except Unreachable as error:
+        if security is not None:
+            raise
+        raise Unreachable(f"{error}; if it needs TLS or a login, use --command-config") from None
+    finally:
+        client.close()
+
+
+@contextmanager
+def needing(client: Client, operation: str, topic: str, options: Sequence[str]) -> Iterator[None]:
+    """If the user lacks this permission, and the broker does not say which, the error names it.
+
+    `options` of `millstream acls create` grant it."""
+    try:
+        with suggesting(client, [topic]):
+            yield
+    except KafkaError as error:
+        if not error.code.name.endswith("AUTHORIZATION_FAILED") or GRANT in error.message:
+            raise
+        user = f"User:{client.user or 'NAME'}"
+        command = f"{GRANT} --allow {shlex.join([user, *options])}"
+        lacks = f"{user} has no {operation} permission for the topic '{topic}'"
+        raise KafkaError(error.code, f"{lacks}. To grant it: {command}") from None
+
+
+@contextmanager
+def suggesting(client: Client, topics: Sequence[str]) -> Iterator[None]:
+    """If one of the topics does not exist, the error names a similar one."""
+    try:
+        yield
+    except UnknownTopic as error:
+        known = [found.name or "" for found in client.metadata(None).topics]
+        for topic in topics:
+            if topic not in known and (question := did_you_mean(topic, known)):
+                raise UnknownTopic(f"{error}{question}") from None
+        raise
+
+
+def did_you_mean(name: str, known: Iterable[str]) -> str:
+    """A question to append to an error, or nothing if no known name is similar."""
+    from difflib import get_close_matches
+
+    similar = get_close_matches(name, known, 1)
+    return f". Did you mean {similar[0]}?" if similar else ""
+
+
+def confirm(words: str, *, otherwise: str) -> None:
+    """Wait until the user types `words`. Raises ClientError for anything else; `otherwise` says what follows."""
+    say(f"To continue, type: {words}")
+    if sys.stdin.readline().strip() != words:
+        raise ClientError(f"not confirmed, so {otherwise}. To skip the question, for example in a script, add --yes")
+
+
+def parse_settings(items: Sequence[str], *, option: str) -> dict[str, str]:
+    """Parse `key=value` arguments, without the blanks around both. `option` is named in the error message."""
+    result: dict[str, str] = {}
+    for key, value in parse_pairs(items, option=option):
+        key, value = key.strip(), value.strip()
+        if result.setdefault(key, value) != value:
+            # Without the values, which may be secrets.
+            raise typer.BadParameter(f"{key} has two different values", param_hint=option)
+    return result
+
+
+def parse_lists(items: Sequence[str], *, option: str) -> dict[str, str]:
+    """Parse `key=items` arguments. The items of a repeated key are joined."""
+    result: dict[str, str] = {}
+    for key, value in parse_pairs(items, option=option):
+        result[key.strip()] = ",".join(filter(None, [result.get(key.strip()), value.strip()]))
+    return result
+
+
+def parse_pairs(items: Sequence[str], *, option: str) -> list[tuple[str, str]]:
+    """Parse `name=value` arguments. Names can be repeated."""
+    result = []
+    for item in items:
+        name, separator, value = item.partition("=")
+        if not separator or not name:
+            raise typer.BadParameter(f"{item!r} must have the form key=value", param_hint=option)
+        result.append((name, value))
+    return result
+
+
+def parse_partitions(items: Sequence[str]) -> dict[str, list[int] | None]:
+    """Parse `topic` or `topic:0,1` arguments. Returns the partitions of each topic, or None for all partitions."""
+    result: dict[str, list[int] | None] = {}
+    for item in items:
+        topic, separator, numbers = item.partition(":")
+        if not separator:
+            result[topic] = None
+            continue
+        if not all(number.isdecimal() and int(number) <= PARTITION_MAX for number in numbers.split(",")):
+            raise typer.BadParameter(f"{item!r} must have the form TOPIC or TOPIC:0,1,2")
+        known = result.setdefault(topic, [])
+        if known is not None:
+            known += [number for number in dict.fromkeys(map(int, numbers.split(","))) if number not in known]
+    return result
+
+
+def named_partitions(client: Client, items: Sequence[str]) -> list[TopicPartition]:
+    """The partitions that `topic` or `topic:0,1` arguments name. Raises ClientError if one does not exist."""
+    named = []
+    for topic, numbers in parse_partitions(items).items():
+        with suggesting(client, [topic]):
+            known = client.partitions(topic)
+        if numbers is not None and (unknown := set(numbers) - set(known)):
+            raise ClientError(f"topic {topic} has no partition {min(unknown)}")
+        named += [(topic, number) for number in (known if numbers is None else numbers)]
+    return named
+
+
+def parse_nodes(text: str) -> list[int]:
+    """Parse `1,2,3`."""
+    if not all(name.strip().isdecimal() for name in text.split(",")):
+        raise typer.BadParameter(f"{text!r} must have the form 1,2,3", param_hint="--to")
+    return list(dict.fromkeys(int(name) for name in text.split(",")))
+
+
+def parse_time_ms(text: str) -> int:
+    """Parse `@1700000000000` or an ISO 8601 time to milliseconds since 1970. The default time zone is UTC."""
+    try:
+        if text.startswith("@") and text[1:].isdecimal():
+            return check_milliseconds(int(text[1:]))
+        return iso_milliseconds(text)
+    except ValueError as error:
+        raise ClientError(
+            f"invalid time {text!r}: it {error}. Use 2026-01-31T12:00:00 (UTC), 2026-01-31T12:00:00+01:00, or @ and "
+            "milliseconds since 1970"
+        ) from None

@@ -1,0 +1,130 @@
+"""Commands as people type them who know another tool: kcat, rpk, or Kafka's scripts.
+
+kcat has options instead of commands (`-C -t orders`). rpk and others use the singular (`topic list`). Commands that
+work in another way are refused with ours.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from millstream.broker.config import ConfigError
+from millstream.broker.tools.cli.console_client_options import REGISTRY_NEEDED, names_registry
+
+# The first words of a command, and ours.
+_SAME: Mapping[tuple[str, ...], Sequence[str]] = {
+    ("topics", "consume"): ["consume"],
+    ("topics", "produce"): ["produce"],
+    ("cluster", "info"): ["cluster", "describe"],
+    ("broker", "list"): ["cluster", "describe"],
+    ("brokers", "list"): ["cluster", "describe"],
+    ("brokers",): ["cluster", "describe"],
+    ("node", "list"): ["cluster", "describe"],
+    ("nodes", "list"): ["cluster", "describe"],
+    ("nodes",): ["cluster", "describe"],
+    ("users", "create"): ["users", "set"],
+    ("get-offsets",): ["offsets"],
+    ("version",): ["--version"],
+}
+# Kafka's scripts, which can end in .sh. Their options work with our commands.
+_SCRIPTS: Mapping[str, Sequence[str]] = {
+    "kafka-acls": ["acls"],
+    "kafka-broker-api-versions": ["cluster", "api-versions"],
+    "kafka-cluster": ["cluster"],
+    "kafka-configs": ["configs"],
+    "kafka-console-consumer": ["consume"],
+    "kafka-console-producer": ["produce"],
+    "kafka-consumer-groups": ["groups"],
+    "kafka-delete-records": ["records", "delete"],
+    "kafka-features": ["features"],
+    "kafka-get-offsets": ["offsets"],
+    "kafka-leader-election": ["partitions", "elect-leaders"],
+    "kafka-metadata-quorum": ["quorum"],
+    "kafka-reassign-partitions": ["partitions"],
+    "kafka-share-groups": ["groups"],
+    "kafka-storage": ["storage"],
+    "kafka-topics": ["topics"],
+    "kafka-transactions": ["transactions"],
+}
+# Confluent's console clients for values with a schema.
+_SCHEMA_SCRIPT = re.compile(r"kafka-(?:avro|protobuf|json-schema)-console-(consume|produce)r")
+_SINGULARS = ("topic", "group", "user", "acl", "partition", "transaction", "quota", "mirror", "feature", "record")
+_VERBS = {"ls": "list", "rm": "delete", "show": "describe"}
+_INSTEAD: Mapping[tuple[str, ...], str] = {
+    ("topics", "alter-config"): "configs alter topic orders --set retention.ms=3600000",
+    ("topics", "add-partitions"): "topics alter orders --partitions 12, with the new total number",
+    ("topics", "trim-prefix"): "records delete orders --to-offset 5000",
+    ("groups", "seek"): "groups reset-offsets billing --topic orders --to-earliest --execute",
+    ("start",): "serve, or millstream cluster start for three nodes",
+    ("kafka-server-start",): "serve --config server.properties",
+    ("kafka-dump-log",): "log dump data/orders-0/00000000000000000000.log",
+    ("kafka-producer-perf-test",): "bench",
+    ("kafka-consumer-perf-test",): "bench",
+    ("kafka-mirror-maker",): "mirrors create main --from kafka:9092 --topics 'orders.*'",
+    ("connect-mirror-maker",): "mirrors create main --from kafka:9092 --topics 'orders.*'",
+}
+_BROKERS = ("-b", "--bootstrap-server")
+_RPK_BROKERS = re.compile(r"^--brokers(?==|$)")
+
+
+def known_command(arguments: Sequence[str]) -> list[str]:
+    """The arguments of our command. Raises ConfigError if there is another way to do it."""
+    rest = list(arguments)
+    brokers: list[str] = []
+    while rest[:1] and rest[0] in _BROKERS and len(rest) > 1:
+        brokers += [rest.pop(0), rest.pop(0)]
+    name = rest[0].removesuffix(".sh") if rest else ""
+    if script := _SCRIPTS.get(name):
+        rest[:1] = script
+    elif found := _SCHEMA_SCRIPT.fullmatch(name):
+        # Without a registry, our commands would read and write the bytes as they are.
+        if not names_registry(rest) and {"--help", "-h"}.isdisjoint(rest):
+            raise ConfigError(f"{name} is `millstream {found[1]}` here, and {REGISTRY_NEEDED}", key=None)
+        rest[0] = found[1]
+    elif (name,) in _INSTEAD:
+        rest[0] = name
+    elif rest[:1] and rest[0].startswith("-"):
+        rest = _from_kcat(rest)
+    elif rest[:1] == ["help"]:
+        rest = [*rest[1:], "--help"]
+    if rest[:1] and rest[0] in _SINGULARS:
+        rest[0] += "s"
+    if len(rest) > 1 and rest[0].removesuffix("s") in _SINGULARS and rest[1] in _VERBS:
+        rest[1] = _VERBS[rest[1]]
+    for length in (2, 1):
+        words = tuple(rest[:length])
+        if words in _INSTEAD:
+            typed = " ".join(arguments[:length])
+            raise ConfigError(f"there is no command {typed}. Type: millstream {_INSTEAD[words]}", key=None)
+        if words in _SAME:
+            rest[:length] = _SAME[words]
+    end = rest.index("--") if "--" in rest else len(rest)
+    options = [_RPK_BROKERS.sub("--bootstrap-server", argument) for argument in rest[:end]]
+    return [*options, *brokers, *rest[end:]]
+
+
+def _from_kcat(arguments: list[str]) -> list[str]:
+    """The command for the modes -C, -P, -L, -Q and -G."""
+    if "-C" in arguments:
+        return ["consume", *arguments]
+    if "-P" in arguments:
+        return ["produce", *arguments]
+    rest = list(arguments)
+    for mode in ("-L", "-Q", "-G"):
+        if mode not in rest:
+            continue
+        rest.remove(mode)
+        rest = ["--json" if each == "-J" else each for each in rest]
+        topic = ""
+        if "-t" in rest[:-1]:
+            place = rest.index("-t")
+            topic = rest[place + 1]
+            del rest[place : place + 2]
+        if mode == "-L":
+            return ["topics", "describe", topic, *rest] if topic else ["topics", "list", *rest]
+        if mode == "-G":
+            return ["consume", *rest[1:], "--follow", "--group", *rest[:1]]
+        name, _, time = topic.rpartition(":")
+        return ["offsets", name, "--at", time, *rest]
+    return rest

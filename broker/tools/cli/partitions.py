@@ -1,0 +1,256 @@
+"""`millstream partitions`: move partitions between nodes, elect their leaders, and check their files."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.partition_plans import Plan
+from millstream.broker.client.reassignments import elect_leaders, running_moves
+from millstream.broker.text import size_text
+from millstream.broker.tools.cli import partition_checks, reassignments
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.options import (
+    Json,
+    NamedPartitions,
+    NodeId,
+    Throttle,
+    Yes,
+    confirm,
+    named_partitions,
+    parse_nodes,
+)
+from millstream.broker.tools.cli.output import (
+    counted,
+    partition_names,
+    raise_all,
+    say,
+    show_json,
+    show_result,
+    show_rows,
+)
+from millstream.broker.tools.cli.partition_moves import (
+    available_nodes,
+    cancel_moves,
+    make_moves,
+    moves_of,
+    new_plan,
+    wait_for_moves,
+)
+from millstream.protocol import TopicPartition
+
+app = typer.Typer(
+    cls=KafkaGroup,
+    no_args_is_help=True,
+    help="Move partitions between nodes, elect their leaders, and check their files.",
+)
+
+Execute = Annotated[
+    bool, typer.Option("--execute/--dry-run", help="Move the partitions, or only show what would move.")
+]
+Partitions = Annotated[
+    list[str] | None,
+    typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions. Default: all."),
+]
+
+CONFIRMATION = "lose records"
+
+
+@app.command("balance")
+def balance(client: Client, execute: Execute = False, throttle: Throttle = None, as_json: Json = False) -> None:
+    """Spread all partitions evenly over the nodes, for example after a node was added.
+
+    Without --execute, only show what would move. Clients can use the partitions during the move.
+
+    \b
+    Examples:
+      millstream partitions balance
+      millstream partitions balance --execute --throttle 50000000
+    """
+    plan = new_plan(client)
+    plan.balance()
+    _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+
+
+@app.command("drain")
+def drain(
+    client: Client,
+    node: NodeId,
+    execute: Execute = False,
+    throttle: Throttle = None,
+    as_json: Json = False,
+) -> None:
+    """Move all partitions away from a node, so that it can be removed.
+
+    Without --execute, only show what would move. New topics may still use the node until it is stopped. Other nodes on
+    the same machine (broker.machine) stop with it, so their partitions move, too.
+
+    \b
+    Examples:
+      millstream partitions drain 3
+      millstream partitions drain 3 --execute
+    """
+    from millstream.broker.tools.cli.cluster_health import fenced_brokers
+
+    plan = new_plan(client)
+    available = client.brokers()
+    leaving = plan.nodes_with(node)
+    on_node = [key for key, replicas in plan.before.items() if not leaving.isdisjoint(replicas)]
+    if node not in available:
+        if not on_node and node not in fenced_brokers(client):
+            raise ClientError(f"there is no node {node}; the available nodes are: {', '.join(map(str, available))}")
+        say(f"Node {node} is not available.")
+    if others := leaving - {node}:
+        say(f"Node {node} shares its machine with {' and '.join(map(str, sorted(others)))}, which are drained as well.")
+    plan.place(on_node, [one for one in available if one not in leaving])
+    _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+
+
+@app.command("move")
+def move(
+    client: Client,
+    partitions: NamedPartitions,
+    to: Annotated[
+        str | None, typer.Option("--to", metavar="NODE,...", help="The nodes that may have replicas. Default: all.")
+    ] = None,
+    replicas: Annotated[
+        int | None, typer.Option("--replicas", "-r", min=1, help="New number of replicas. Default: as now.")
+    ] = None,
+    execute: Execute = False,
+    throttle: Throttle = None,
+    as_json: Json = False,
+) -> None:
+    """Move partitions to certain nodes, or change their number of replicas.
+
+    Without --execute, only show what would move. Replicas that are on one of the nodes already stay there.
+
+    \b
+    Examples:
+      millstream partitions move orders --replicas 3
+      millstream partitions move orders:0,1 payments --to 2,3,4 --execute
+    """
+    if to is None and replicas is None:
+        raise typer.BadParameter("give --to, --replicas or both")
+    plan = new_plan(client)
+    nodes = available_nodes(client, None if to is None else parse_nodes(to))
+    plan.place(named_partitions(client, partitions), nodes, replica_count=replicas)
+    _run(client, plan, wanted=execute, throttle=throttle, as_json=as_json)
+
+
+def _run(client: Client, plan: Plan, *, wanted: bool, throttle: int | None, as_json: bool) -> None:
+    """Show the moves of the plan. If `wanted`, also make them."""
+    moves = moves_of(client, plan)
+    copied = sum(move.bytes or 0 for move in moves)
+    if not as_json:
+        columns = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER", "bytes": "BYTES"}
+        show_rows([asdict(move) for move in moves], columns=columns, as_json=False, empty="No partition has to move.")
+    if moves and wanted:
+        make_moves(client, moves, throttle=throttle)
+    if as_json:
+        show_json({"executed": wanted, "bytes": copied, "partitions": [asdict(move) for move in moves]})
+    elif moves and wanted:
+        say(f"Moved {counted(len(moves), 'partition')}.")
+    elif moves:
+        say(f"This was a dry run. To copy {size_text(copied)} and move the partitions, add --execute.")
+
+
+@app.command("progress")
+def progress(client: Client) -> None:
+    """Wait until no partition is moving, and then remove the throttle.
+
+    Needed only if the command that started the moves was interrupted.
+
+    \b
+    Example:
+      millstream partitions progress
+    """
+    moving = running_moves(client)
+    if moving:
+        say(f"{counted(len(moving), 'partition')} moving: {', '.join(partition_names(sorted(moving)))}.")
+    wait_for_moves(client)
+    say("No partition is moving.")
+
+
+app.command("check")(partition_checks.check)
+app.command("plan", cls=KafkaCommand)(reassignments.plan)
+app.command("apply", cls=KafkaCommand)(reassignments.apply)
+app.command("status", cls=KafkaCommand)(reassignments.status)
+app.command("list")(reassignments.list_moves)
+
+
+@app.command("cancel", cls=KafkaCommand)
+def cancel(client: Client, partitions: Partitions = None, as_json: Json = False) -> None:
+    """Stop moving partitions. They stay on the nodes where they were before.
+
+    \b
+    Example:
+      millstream partitions cancel
+    """
+    cancelled = partition_names(cancel_moves(client, named_partitions(client, partitions) if partitions else None))
+    show_result(
+        {"cancelled": cancelled},
+        f"Cancelled: {', '.join(cancelled)}." if cancelled else "No partition is moving.",
+        as_json=as_json,
+    )
+
+
+@app.command("elect-leaders", cls=KafkaCommand)
+def elect(
+    client: Client,
+    partitions: Partitions = None,
+    unclean: Annotated[
+        bool,
+        typer.Option(
+            "--unclean",
+            help="For partitions without a leader: elect a replica that is not in sync. Records may be lost.",
+        ),
+    ] = False,
+    yes: Yes = False,
+    as_json: Json = False,
+) -> None:
+    """Make the first replica of each partition its leader again, if it is in sync.
+
+    With --unclean, partitions without a leader become available again with the records that are left. This also helps
+    if the node that a partition waits for has lost its files. The replica with the most records leads. The command asks
+    for a confirmation, and reads it from standard input.
+
+    \b
+    Examples:
+      millstream partitions elect-leaders
+      millstream partitions elect-leaders orders:0 --unclean
+    """
+    wanted = named_partitions(client, partitions) if partitions else None
+    if unclean:
+        wanted = _without_leader(client, wanted)
+        if wanted and not yes:
+            _confirm(wanted)
+    elected, failures = elect_leaders(client, wanted, unclean=unclean) if wanted != [] else ([], [])
+    if as_json:
+        show_json({"elected": partition_names(elected), "failed": [str(failure) for failure in failures]})
+    elif elected:
+        say(f"New leaders: {', '.join(partition_names(elected))}.")
+    elif not failures:
+        say("No partition needed another leader.")
+    raise_all(failures)
+
+
+def _without_leader(client: Client, wanted: list[TopicPartition] | None) -> list[TopicPartition]:
+    leaderless = [
+        (topic.name or "", partition.partition_index)
+        for topic in client.topics(None)
+        for partition in topic.partitions
+        if partition.leader_id < 0
+    ]
+    return sorted(key for key in leaderless if wanted is None or key in wanted)
+
+
+def _confirm(partitions: list[TopicPartition]) -> None:
+    say(
+        f"These partitions have no leader: {', '.join(partition_names(partitions))}. The elected replicas may lack "
+        "acknowledged records, which are then lost permanently. If you can start a missing node again, do that instead."
+    )
+    confirm(CONFIRMATION, otherwise="no leader was elected")

@@ -1,0 +1,214 @@
+"""`millstream produce`: produces one record for each line of its input."""
+
+from __future__ import annotations
+
+import os
+import time
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.producer import Producer
+from millstream.broker.schemas.line_files import read_lines
+from millstream.broker.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
+from millstream.broker.tools.cli.line_import import LineImport
+from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
+from millstream.broker.tools.cli.output import counted, progress_bar, show_result
+from millstream.protocol import KafkaError
+from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.produce import ACKS_ALL
+from millstream.protocol.records import Compression
+
+MESSAGE_BYTES_DEFAULT = 1024 * 1024
+# How many times longer than the largest message a line may be. A character can have six bytes in JSON. Few records are
+# compressed to less than a hundredth.
+LINE_FACTOR = 6
+COMPRESSED_LINE_FACTOR = 100
+
+
+class Acks(StrEnum):
+    NONE = "0"
+    LEADER = "1"
+    ALL = "all"
+
+
+class Codec(StrEnum):
+    NONE = "none"
+    GZIP = "gzip"
+    SNAPPY = "snappy"
+    LZ4 = "lz4"
+    ZSTD = "zstd"
+
+
+@dataclass(frozen=True, slots=True)
+class Schemas:
+    """The address of a registry, and the ids of schemas. Without an id, the latest one of the topic is used."""
+
+    registry: str
+    value_id: int | None
+    key_id: int | None
+
+
+def _schema_options(
+    schema_registry: SchemaRegistry = None,
+    schema_id: Annotated[
+        int | None,
+        typer.Option("--schema-id", min=1, help="Id of the schema of the values. Default: the latest of TOPIC-value."),
+    ] = None,
+    key_schema_id: Annotated[
+        int | None,
+        typer.Option(
+            "--key-schema-id",
+            min=1,
+            help="Id of the schema of the keys. Default: the latest of TOPIC-key. Without one, keys are text.",
+        ),
+    ] = None,
+) -> Schemas | None:
+    """The options about schemas. None if the records have no schema."""
+    if schema_registry:
+        return Schemas(schema_registry, schema_id, key_schema_id)
+    if schema_id is not None or key_schema_id is not None:
+        raise typer.BadParameter("it is needed for the schema", param_hint="--schema-registry")
+    return None
+
+
+@with_options(_schema_options)
+def produce(
+    client: Client,
+    topic: Annotated[
+        str, typer.Argument(help="Topic to write to. It is created if auto.create.topics.enable is set on the broker.")
+    ],
+    file: Annotated[
+        str | None, typer.Option("--file", "-f", help="Read the lines from this file instead of standard input.")
+    ] = None,
+    format: Annotated[
+        InputFormat,
+        typer.Option(
+            "--format",
+            "-F",
+            help="What a line contains: a value, or a record as `millstream consume --json` prints it.",
+        ),
+    ] = InputFormat.VALUE,
+    key_separator: Annotated[
+        str | None,
+        typer.Option(
+            "--key-separator",
+            "-K",
+            help="Use the text before the first separator as the key. Without it, keys are null.",
+        ),
+    ] = None,
+    key: Annotated[str | None, typer.Option("--key", "-k", help="Use this key for every record.")] = None,
+    header: Annotated[
+        list[str] | None,
+        typer.Option("--header", "-H", metavar="NAME=VALUE", help="Add this header to every record. Can be repeated."),
+    ] = None,
+    partition: Annotated[
+        int | None, typer.Option("--partition", "-p", min=0, help="Write all records to this partition.")
+    ] = None,
+    acks: Annotated[
+        Acks,
+        typer.Option(
+            "--acks", help="Wait for no acknowledgement (0), for the leader (1), or for all in-sync replicas (all)."
+        ),
+    ] = Acks.ALL,
+    compression: Annotated[
+        Codec, typer.Option("--compression", "-z", help="Compression of the record batches.")
+    ] = Codec.NONE,
+    tombstones: Annotated[
+        bool,
+        typer.Option(
+            "--tombstones", help="Write a null value for an empty one. It deletes the key in a compacted topic."
+        ),
+    ] = False,
+    skip_lines: Annotated[
+        int, typer.Option("--skip-lines", min=0, help="Leave out the first lines, which a former import has written.")
+    ] = 0,
+    *,
+    schemas: Schemas | None,
+    as_json: Json = False,
+) -> None:
+    """Produce one record for each line of standard input or of a file.
+
+    Records are sent as soon as their lines are read. A key goes to the same partition as with Kafka's Java client.
+
+    With --format json, records keep their key, value, headers and timestamp. They also keep their partition, unless it
+    is missing in the line or --partition is given.
+
+    With --schema-registry, values are JSON, and are written with their schema in Avro, JSON or Protobuf.
+
+    \b
+    Examples:
+      echo hello | millstream produce greetings
+      millstream produce users --key-separator : --file users.txt --compression zstd
+      echo '{"id": 7}' | millstream produce orders --schema-registry http://127.0.0.1:8081
+      millstream produce orders -H source=import --acks 1 --json < orders.ndjson
+      millstream consume orders --json | millstream produce copy-of-orders --format json
+
+    These options of kafka-console-producer work too: --topic, --property parse.key=true, --property key.separator=:
+    """
+    # Arguments that are not UTF-8 have surrogates.
+    headers = [
+        (name, value.encode("utf-8", "surrogateescape")) for name, value in parse_pairs(header or [], option="--header")
+    ]
+    _check_keys(format, key_separator, key, tombstones=tombstones)
+    encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
+    parse = line_parser(format, key_separator=key_separator, tombstones=tombstones, encoders=encoders, key=key)
+    started_s = time.monotonic()
+    with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
+        producer = Producer(
+            client,
+            topic,
+            acks=ACKS_ALL if acks is Acks.ALL else int(acks.value),
+            compression=Compression[compression.name],
+            partition=partition,
+        )
+        lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
+        size = os.path.getsize(file) if file and os.path.exists(file) else None
+        with progress_bar("Producing", total=size) as advance:
+            lines.write(read_lines(file, lambda: _line_bytes_max(client, topic, compression)), advance)
+    seconds, count = time.monotonic() - started_s, producer.written_count
+    show_result(
+        {"topic": topic, "records": count, "bytes": producer.value_bytes, "seconds": seconds},
+        f"Produced {counted(count, 'record')} to {topic}.",
+        as_json=as_json,
+    )
+
+
+def _check_keys(format: InputFormat, key_separator: str | None, key: str | None, *, tombstones: bool) -> None:
+    if format is InputFormat.JSON and (key_separator is not None or tombstones):
+        raise typer.BadParameter("the lines have their own keys and null values", param_hint="--format json")
+    if key is not None and (key_separator is not None or format is InputFormat.JSON):
+        raise typer.BadParameter("the lines have their own keys", param_hint="--key")
+    if key_separator == "":
+        raise typer.BadParameter("it must not be empty", param_hint="--key-separator")
+
+
+def _encoders(client: Client, topic: str, schemas: Schemas) -> Encoders:
+    # Imported late: most topics have no schema.
+    from millstream.broker.tools.cli.registry_client import registry_of
+    from millstream.broker.tools.cli.schema_values import value_encoder
+
+    registry = registry_of(client, schemas.registry)
+    value = value_encoder(registry, f"{topic}-value", schemas.value_id)
+    if value is None:
+        raise ClientError(
+            f"the schema registry at {registry.address} has no subject {topic}-value: register a schema for it, "
+            "choose one with --schema-id, or write plain text with --schema-registry ''. To copy a topic, use this "
+            "option for both commands"
+        )
+    return Encoders(value_encoder(registry, f"{topic}-key", schemas.key_id), value)
+
+
+def _line_bytes_max(client: Client, topic: str, compression: Codec) -> int:
+    """A longer line cannot be a record that the topic accepts."""
+    try:
+        (setting,) = describe_configs(client, ResourceType.TOPIC, topic, keys=["max.message.bytes"])
+        record_bytes_max = int(setting.value or MESSAGE_BYTES_DEFAULT)
+    except (KafkaError, ClientError, ValueError):  # for example without the permission
+        record_bytes_max = MESSAGE_BYTES_DEFAULT
+    return record_bytes_max * (LINE_FACTOR if compression is Codec.NONE else COMPRESSED_LINE_FACTOR)

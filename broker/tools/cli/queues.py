@@ -1,0 +1,72 @@
+"""`millstream groups pause` and `resume`: for the time when a service behind the workers of a share group is down."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import Annotated
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import Alterations, alter_configs
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.groups import is_share_group
+from millstream.broker.client.share_groups import ShareOffset
+from millstream.broker.config.group_configs import PAUSE
+from millstream.broker.tools.cli.options import Json
+from millstream.broker.tools.cli.output import show_result
+from millstream.protocol.config_numbers import ResourceType
+
+Group = Annotated[str, typer.Argument(help="Name of the share group.")]
+
+
+def pause(client: Client, group: Group, as_json: Json = False) -> None:
+    """Deliver no more records to a share group, until `millstream groups resume`.
+
+    Its members keep the records that they have. All others wait.
+
+    \b
+    Example:
+      millstream groups pause thumbnails
+    """
+    if not is_share_group(client, group):
+        raise ClientError(f"there is no share group {group}; a consumer group pauses when its consumers stop")
+    alter_configs(client, ResourceType.GROUP, group, Alterations(set={PAUSE: "true"}), validate_only=False)
+    show_result({"group": group, "paused": True}, f"Paused {group}.", as_json=as_json)
+
+
+def resume(client: Client, group: Group, as_json: Json = False) -> None:
+    """Let a paused share group continue.
+
+    \b
+    Example:
+      millstream groups resume thumbnails
+    """
+    alter_configs(client, ResourceType.GROUP, group, Alterations(delete=[PAUSE]), validate_only=False)
+    show_result({"group": group, "paused": False}, f"Resumed {group}.", as_json=as_json)
+
+
+def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:
+    """What else to know about the records that a share group has not finished in a partition."""
+    found = []
+    if offset.next_due_ms is not None:
+        next_due = datetime.fromtimestamp(offset.next_due_ms / 1000, UTC).isoformat(" ", "seconds")
+        jobs = "1 record is" if offset.delayed == 1 else f"{offset.delayed} records are"
+        found.append(f"{jobs} delayed, the next one until {next_due}")
+    if offset.may_have_more_delayed:
+        found.append("more records may be delayed: not all due times are read yet")
+    if offset.retried:
+        jobs = "1 released record waits" if offset.retried == 1 else f"{offset.retried} released records wait"
+        found.append(f"{jobs} for the next attempt")
+    if offset.last_expiry_ms is not None:
+        last = datetime.fromtimestamp(offset.last_expiry_ms / 1000, UTC).isoformat(" ", "seconds")
+        locks = "1 lock has" if offset.expired_locks == 1 else f"{offset.expired_locks} locks have"
+        found.append(
+            f"{locks} expired, the last one at {last}, so jobs may run twice: set share.member.max.record.locks, "
+            "or raise share.record.lock.duration.ms"
+        )
+    if count := offset.waiting_letters:
+        why = offset.problem or "they are being written"
+        letters = "1 dead letter is" if count == 1 else f"{count} dead letters are"
+        found.append(f"{letters} not written yet: {why}")
+    return [f"{topic}-{index}: {each}" for each in found]

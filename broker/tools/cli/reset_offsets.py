@@ -1,0 +1,215 @@
+"""`millstream groups reset-offsets`: changes the committed offsets of groups that have no members."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Annotated, NamedTuple
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.dead_letters import has_redrive_progress
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.groups import describe_group, is_share_group
+from millstream.broker.client.offsets import commit_offsets, committed_offsets
+from millstream.broker.client.share_groups import set_start_offsets, share_offsets
+from millstream.broker.text import plain_text
+from millstream.broker.tools.cli.group_selection import AllGroups, chosen_groups
+from millstream.broker.tools.cli.offset_files import GroupOffsets, line_of, offsets_of, read_group_offsets
+from millstream.broker.tools.cli.options import TOPIC_OPTION, Json, named_partitions, with_options
+from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows
+from millstream.broker.tools.cli.reset_targets import NoOffsets, Target, limited_offsets, target_options
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+
+COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "BEFORE", "after": "AFTER"}
+
+
+@dataclass(frozen=True, slots=True)
+class Reset:
+    """The offsets of one group: those that it had, and the new ones."""
+
+    group: str
+    is_shared: bool
+    before: Mapping[TopicPartition, int]
+    after: Mapping[TopicPartition, int]
+
+    def rows(self) -> list[dict[str, object]]:
+        return [
+            {"topic": topic, "partition": partition, "before": self.before.get((topic, partition)), "after": offset}
+            for (topic, partition), offset in self.after.items()
+        ]
+
+
+class Progress(NamedTuple):
+    """How far a group has read. A share group may have no offset yet in some of its `partitions`."""
+
+    is_shared: bool
+    offsets: Mapping[TopicPartition, int]
+    partitions: Collection[TopicPartition]
+
+
+@with_options(target_options)
+def reset_offsets(
+    client: Client,
+    groups: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="GROUP", help="Names of the groups. They are created if they do not exist."),
+    ] = None,
+    all_groups: AllGroups = False,
+    topic: Annotated[list[str] | None, TOPIC_OPTION] = None,
+    all_topics: Annotated[
+        bool, typer.Option("--all-topics", help="All partitions for which the group has committed an offset.")
+    ] = False,
+    *,
+    target: Target,
+    export: Annotated[
+        bool, typer.Option("--export", help="Print the new offsets as CSV, for --from-file and for Kafka's tool.")
+    ] = False,
+    share: Annotated[bool, typer.Option("--share", help="If the group does not exist, create a share group.")] = False,
+    execute: Annotated[
+        bool, typer.Option("--execute/--dry-run", help="Change the offsets, or only show the new ones.")
+    ] = False,
+    as_json: Json = False,
+) -> None:
+    """Change the committed offsets of groups. Without --execute, only show the new offsets.
+
+    The groups must not have members. An offset outside a partition's range is replaced by its earliest or end offset,
+    with a warning. In a share group, this changes the start offsets: all records from there on are delivered again.
+
+    --all-groups leaves out groups without offsets, and those with the progress of `millstream groups redrive`.
+
+    \b
+    Examples:
+      millstream groups reset-offsets billing --all-topics --to-earliest
+      millstream groups reset-offsets billing -t orders:0 --shift-by -100 --execute
+      millstream groups reset-offsets billing -t orders --to-datetime 2026-01-31T12:00:00 --execute
+      millstream groups reset-offsets billing --all-topics --to-current --export > offsets.csv
+      millstream groups reset-offsets billing --from-file offsets.csv --execute
+      millstream groups reset-offsets thumbnails --share --from-group resizer --execute
+    """
+    _check_topics(target, topic, all_topics=all_topics)
+    stored = _stored_offsets(client, target, execute=execute)
+    chosen = chosen_groups(client, groups, all_groups=all_groups)
+    if all_groups and stored is not None:
+        _report_missing_groups(stored, chosen)
+    resets = []
+    for group in chosen:
+        try:
+            if all_groups and has_redrive_progress(client, group):
+                raise NoOffsets(f"{group} has the progress of `millstream groups redrive`")
+            if stored is None:
+                resets.append(_by_rule(client, group, target, topic, share=share))
+            else:
+                resets.append(_to_stored(client, group, offsets_of(group, stored), share=share))
+        except NoOffsets as error:
+            if not all_groups:
+                raise
+            say(f"Left out a group: {error}.")
+    if not resets:
+        raise ClientError("there is no group with offsets to reset")
+    if execute:
+        _commit(client, resets)
+    _show(resets, is_one=len(resets) == 1 and not all_groups, export=export, executed=execute, as_json=as_json)
+
+
+def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool) -> None:
+    """Check the options that choose topics.
+
+    Stored offsets have topics of their own. Otherwise, the user has to name them."""
+    if target.file is None and target.group is None:
+        if bool(topics) == all_topics:
+            raise typer.BadParameter("give either --topic or --all-topics")
+    elif topics or all_topics:
+        if target.file is not None:
+            raise typer.BadParameter("the file names the topics", param_hint="--from-file")
+        raise typer.BadParameter("the offsets of the group name the topics", param_hint="--from-group")
+
+
+def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOffsets | None:
+    """The offsets in the file or group of the target. None if it has a rule instead."""
+    if target.file is not None:
+        return read_group_offsets(target.file)
+    if target.group is None:
+        return None
+    committed = committed_offsets(client, target.group)
+    if not committed:
+        raise ClientError(f"group {target.group} has no committed offsets")
+    if execute:
+        _require_no_members(client, target.group)
+    return {None: committed}
+
+
+def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) -> None:
+    """Report the groups of a file that are left out.
+
+    A new cluster, for example, does not have the groups of a file yet."""
+    known = {name for group in chosen for name in (group, plain_text(group))}
+    missing = [group for group in stored if group is not None and group not in known]
+    if missing:
+        groups = counted(len(missing), "group")
+        say(f"Left out {groups} of the file that the cluster does not have. To create them, name them: {missing[0]}")
+
+
+def _by_rule(client: Client, group: str, target: Target, topics: list[str] | None, *, share: bool) -> Reset:
+    """The new offsets of a group by the target's rule.
+
+    Without `topics`, reset all partitions that the group has read."""
+    present = _progress(client, group, share=share)
+    partitions = named_partitions(client, topics) if topics else sorted(present.partitions)
+    if not partitions:
+        raise NoOffsets(f"group {group} has no committed offsets; give its topics with --topic")
+    return Reset(group, present.is_shared, present.offsets, target.offsets(client, group, partitions, present.offsets))
+
+
+def _to_stored(client: Client, group: str, offsets: Mapping[TopicPartition, int], *, share: bool) -> Reset:
+    if not offsets:
+        raise NoOffsets(f"the file has no offsets for group {group}")
+    present = _progress(client, group, share=share)
+    return Reset(group, present.is_shared, present.offsets, limited_offsets(client, group, offsets))
+
+
+def _progress(client: Client, group: str, *, share: bool) -> Progress:
+    if share or is_share_group(client, group):
+        found = share_offsets(client, group)
+        return Progress(True, {one: each.start for one, each in found.items() if each.start is not None}, found)
+    committed = committed_offsets(client, group)
+    return Progress(False, committed, committed)
+
+
+def _commit(client: Client, resets: Sequence[Reset]) -> None:
+    for reset in resets:
+        _require_no_members(client, reset.group)
+    for reset in resets:
+        commit = set_start_offsets if reset.is_shared else commit_offsets
+        commit(client, reset.group, dict(reset.after))
+
+
+def _show(resets: Sequence[Reset], *, is_one: bool, export: bool, executed: bool, as_json: bool) -> None:
+    """Print the new offsets. With `is_one`, the group is not named: the user has done that."""
+    if export:
+        show(*(line_of(None if is_one else each.group, *one) for each in resets for one in each.after.items()))
+    elif as_json:
+        results = [{"group": each.group, "executed": executed, "offsets": each.rows()} for each in resets]
+        show_json(results[0] if is_one else results)
+    else:
+        rows = [{"group": each.group, **row} for each in resets for row in each.rows()]
+        show_rows(rows, columns=COLUMNS if is_one else {"group": "GROUP", **COLUMNS}, as_json=False)
+        if not executed:
+            say("This was a dry run. To change the offsets, add --execute.")
+
+
+def _require_no_members(client: Client, group: str) -> None:
+    """Raises ClientError if the group has members.
+
+    Members would overwrite the new offsets with their next commit. The group may also not exist yet."""
+    try:
+        description = describe_group(client, group)
+    except KafkaError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        return
+    if description.members:
+        names = ", ".join(sorted({member.client_id for member in description.members}))
+        count = counted(len(description.members), "member")
+        raise ClientError(f"group {group} has {count} ({names}); stop them before you reset the offsets")

@@ -1,0 +1,72 @@
+"""Values with a schema of the registry, as JSON: decoded for `consume`, and encoded for `produce`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.exact_json import read_exactly, write_exactly
+from millstream.broker.client.record_objects import Decoded
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.schemas.registry_lookups import asking, result_of
+from millstream.broker.schemas.value_decoding import DECODED_WITH, SCHEMAS_MAX, Decoder, Reasons, Schemas, decode
+from millstream.broker.schemas.value_encoding import Encoder
+from millstream.broker.schemas.value_framing import SchemaName, Side, data_of, framed
+from millstream.broker.schemas.value_schemas import find_schema, find_version, require_packages
+from millstream.broker.tools.cli.output import say, visible_json
+from millstream.protocol.records import Record
+
+
+class ValueDecoder:
+    """Decodes keys and values with the schemas that they name. Says on stderr why it cannot, once for each reason."""
+
+    def __init__(self, registry: RegistryClient) -> None:
+        self._ask = asking(registry)
+        self._schemas: dict[SchemaName, Schemas] = {}
+        self._reasons = Reasons()
+
+    def __call__(self, record: Record, side: Side) -> Decoded | None:
+        """Decode the key or value of a record. None if the data is not decoded. Raises ClientError."""
+        data = framed(data_of(record, side), record.headers, side)
+        if data is None:
+            return None
+        if data.schema not in self._schemas:
+            if len(self._schemas) >= SCHEMAS_MAX:
+                self._schemas.clear()
+            self._schemas[data.schema] = self._load(data.schema)
+        schema, reading, note = decode(data, side, self._schemas[data.schema])
+        if note is not None and self._reasons.is_new(note):
+            say(note)
+        if schema is None or reading is None:
+            return None
+        text = reading.text
+        if "\n" in text or "NaN" in text or "Infinity" in text:
+            with suppress(ValueError, RecursionError):  # too many digits or levels for Python
+                text = visible_json(write_exactly(read_exactly(text)))
+        return Decoded(schema.id, text)
+
+    def _load(self, name: SchemaName) -> Schemas:
+        schema = result_of(find_schema(self._ask, name))
+        if schema is None:
+            return {}
+        try:
+            require_packages(schema.type, DECODED_WITH)
+        except ValueError as error:
+            raise ClientError(str(error)) from None
+        return {name: Decoder(schema)}
+
+
+def value_encoder(registry: RegistryClient, subject: str, number: int | None) -> Encoder | None:
+    """Encodes with the schema that has the id `number`, or else with a version of the subject, by default the latest.
+
+    None if there is no such subject. Raises ClientError."""
+    ask = asking(registry)
+    schema = result_of(find_schema(ask, subject if number is None else number))
+    if schema is None:
+        if number is None:
+            return None
+        raise ClientError(f"the schema registry at {registry.address} has no schema with the id {number}")
+    try:
+        return Encoder(schema, None if number else lambda other: result_of(find_version(ask, subject, other)))
+    except ValueError as error:
+        raise ClientError(str(error)) from None

@@ -1,0 +1,355 @@
+"""`millstream topics`: list, create, describe, alter, empty and delete topics. `millstream offsets`: their offsets."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterable
+from typing import Annotated, Any
+
+import typer
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.errors import check
+from millstream.broker.client.offsets import (
+    EARLIEST,
+    EARLIEST_LOCAL,
+    LATEST,
+    LATEST_TIERED,
+    MAX_TIMESTAMP,
+    end_offsets,
+    first_offsets,
+    list_offsets,
+)
+from millstream.broker.client.topics import add_partitions
+from millstream.broker.client.topics import create_topic as send_create
+from millstream.broker.client.topics import delete_topics as send_delete
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
+from millstream.broker.tools.cli.options import (
+    Json,
+    NamesOnly,
+    did_you_mean,
+    named_partitions,
+    parse_settings,
+    parse_time_ms,
+    suggesting,
+)
+from millstream.broker.tools.cli.output import raise_all, say, show, show_json, show_result, show_rows
+from millstream.broker.tools.cli.records import empty
+from millstream.broker.tools.cli.topic_patterns import Matching, chosen_topics, matching_topics
+from millstream.protocol import KafkaError
+from millstream.protocol.config_numbers import ConfigSource
+from millstream.protocol.messages.configs import DescribeConfigsResourceResult
+from millstream.protocol.messages.metadata import MetadataResponseTopic
+
+NO_LEADER = -1
+_TIERED_COLUMNS = {"earliest": "EARLIEST", "earliest_local": "EARLIEST LOCAL"}
+
+app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="List, create, describe, alter, empty and delete topics.")
+app.command("empty", cls=KafkaCommand)(empty)
+
+Names = Annotated[list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics.")]
+ExcludeInternal = Annotated[bool, typer.Option("--exclude-internal", help="Leave out internal topics.")]
+
+
+@app.command("list", cls=KafkaCommand)
+def list_topics(
+    client: Client,
+    internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
+    matching: Matching = None,
+    names: NamesOnly = False,
+    as_json: Json = False,
+) -> None:
+    """List the topics with their number of partitions and replicas.
+
+    \b
+    Examples:
+      millstream topics list
+      millstream topics list --internal --json
+      millstream topics list --matching 'orders.*'
+    """
+    rows = [
+        {
+            "topic": topic.name,
+            "partitions": len(topic.partitions),
+            "replicas": max((len(p.replica_nodes) for p in topic.partitions), default=0),
+            "internal": topic.is_internal,
+        }
+        for topic in client.topics(None)
+        if internal or not topic.is_internal
+    ]
+    if matching:
+        wanted = set(matching_topics(client, matching, internal=internal))
+        rows = [row for row in rows if row["topic"] in wanted]
+    if names:
+        show(*(str(row["topic"]) for row in rows))
+        return
+    columns = {"topic": "TOPIC", "partitions": "PARTITIONS", "replicas": "REPLICAS"}
+    show_rows(rows, columns=columns, as_json=as_json, empty="No topic matches." if matching else "There are no topics.")
+
+
+@app.command("create", cls=KafkaCommand)
+def create_topic(
+    client: Client,
+    topic: Annotated[str, typer.Argument(help="Name of the new topic.")],
+    partitions: Annotated[
+        int, typer.Option("--partitions", "-p", help="Number of partitions. -1: the broker's num.partitions.")
+    ] = -1,
+    replication_factor: Annotated[
+        int,
+        typer.Option(
+            "--replication-factor", "-r", help="Number of replicas. -1: the broker's default.replication.factor."
+        ),
+    ] = -1,
+    config: Annotated[
+        list[str] | None,
+        typer.Option("--config", "-c", metavar="KEY=VALUE", help="A setting of the topic. Can be repeated."),
+    ] = None,
+    if_not_exists: Annotated[
+        bool, typer.Option("--if-not-exists", help="Succeed without a change if the topic exists.")
+    ] = False,
+    validate_only: Annotated[
+        bool, typer.Option("--validate-only", help="Only check whether the topic could be created.")
+    ] = False,
+    as_json: Json = False,
+) -> None:
+    """Create a topic.
+
+    \b
+    Examples:
+      millstream topics create orders --partitions 6
+      millstream topics create users -c cleanup.policy=compact -c retention.ms=-1
+    """
+    settings = parse_settings(config or [], option="--config")
+    existing = {found.name for found in client.topics(None)} if if_not_exists else set()
+    if topic not in existing:
+        send_create(
+            client,
+            topic,
+            partitions=partitions,
+            replication_factor=replication_factor,
+            configs=settings,
+            validate_only=validate_only,
+        )
+    created = topic not in existing and not validate_only
+    show_result(
+        {"topic": topic, "created": created},
+        f"Created topic {topic}." if created else f"Topic {topic} was not created.",
+        as_json=as_json,
+    )
+
+
+@app.command("describe", cls=KafkaCommand)
+def describe_topics(
+    client: Client,
+    topics: Annotated[
+        list[str] | None, typer.Argument(metavar="TOPIC", help="Names of the topics. Default: all.")
+    ] = None,
+    matching: Matching = None,
+    exclude_internal: ExcludeInternal = False,
+    as_json: Json = False,
+) -> None:
+    """Show the leader, replicas and in-sync replicas of each partition, and the settings of the topics.
+
+    \b
+    Examples:
+      millstream topics describe orders
+      millstream topics describe --json
+    """
+    wanted = topics or None
+    if matching:
+        wanted = chosen_topics(client, topics, matching, internal=not exclude_internal)
+    with suggesting(client, wanted or []):
+        found = [topic for topic in client.topics(wanted) if not (exclude_internal and topic.is_internal)]
+    configs = describe_topics_configs(client, [topic.name or "" for topic in found])
+    described: list[dict[str, Any]] = [
+        {
+            "topic": topic.name,
+            "topic_id": base64.urlsafe_b64encode(topic.topic_id).decode().rstrip("="),
+            "internal": topic.is_internal,
+            "configs": _overrides(configs.get(topic.name or "", {}).values()),
+            "partitions": _partition_rows(topic),
+        }
+        for topic in found
+    ]
+    for topic in described:
+        if topic["configs"].get("remote.storage.enable") == "true":
+            _add_first_offsets(client, topic["topic"], topic["partitions"])
+    if as_json:
+        show_json(described)
+        return
+    columns = {
+        "partition": "PARTITION",
+        "leader": "LEADER",
+        "leader_epoch": "EPOCH",
+        "replicas": "REPLICAS",
+        "isr": "ISR",
+    }
+    for topic in described:
+        settings = " ".join(f"{name}={value}" for name, value in topic["configs"].items())
+        show(f"{topic['topic']}  id {topic['topic_id']}  {settings}".rstrip())
+        is_tiered = any("earliest" in row for row in topic["partitions"])
+        show_rows(topic["partitions"], columns=columns | _TIERED_COLUMNS if is_tiered else columns, as_json=False)
+
+
+def _overrides(configs: Iterable[DescribeConfigsResourceResult]) -> dict[str, str | None]:
+    return {config.name: config.value for config in configs if config.config_source == ConfigSource.TOPIC}
+
+
+def _partition_rows(topic: MetadataResponseTopic) -> list[dict[str, object]]:
+    return [
+        {
+            "partition": partition.partition_index,
+            "leader": partition.leader_id,
+            "leader_epoch": partition.leader_epoch,
+            "replicas": partition.replica_nodes,
+            "isr": partition.isr_nodes,
+        }
+        for partition in sorted(topic.partitions, key=lambda partition: partition.partition_index)
+    ]
+
+
+def _add_first_offsets(client: Client, topic: str, rows: list[dict[str, object]]) -> None:
+    """Add the earliest and the earliest local offset to each row.
+
+    With tiered storage, the records between them are only in the object store."""
+    partitions = {(topic, int(str(row["partition"]))): row for row in rows if row["leader"] != NO_LEADER}
+    try:
+        earliest, earliest_local = [list_offsets(client, partitions, time) for time in (EARLIEST, EARLIEST_LOCAL)]
+    except KafkaError:
+        return  # the rest of the description helps to find out why
+    for key, row in partitions.items():
+        row["earliest"], row["earliest_local"] = earliest[key].offset, earliest_local[key].offset
+
+
+@app.command("alter", cls=KafkaCommand)
+def alter_topic(
+    client: Client,
+    partitions: Annotated[
+        int, typer.Option("--partitions", "-p", min=1, help="New total number of partitions. It can only grow.")
+    ],
+    topic: Annotated[str | None, typer.Argument(help="Name of the topic.")] = None,
+    matching: Matching = None,
+    as_json: Json = False,
+) -> None:
+    """Add partitions to a topic. To change its settings, use `millstream configs alter`.
+
+    New records may then go to another partition than older records with the same key. --matching leaves out internal
+    topics.
+
+    \b
+    Example:
+      millstream topics alter orders --partitions 12
+    """
+    altered, failures = [], []
+    for name in chosen_topics(client, None if topic is None else [topic], matching, internal=False):
+        try:
+            add_partitions(client, name, partitions)
+        except KafkaError as error:
+            failures.append(error)
+            continue
+        altered.append({"topic": name, "partitions": partitions})
+        if not as_json:
+            say(f"Topic {name} now has {partitions} partitions.")
+    if as_json and altered:
+        show_json(altered if matching else altered[0])
+    raise_all(failures)
+
+
+@app.command("delete", cls=KafkaCommand)
+def delete_topics(
+    client: Client,
+    topics: Names = None,
+    matching: Matching = None,
+    if_exists: Annotated[bool, typer.Option("--if-exists", help="Ignore topics that do not exist.")] = False,
+    as_json: Json = False,
+) -> None:
+    """Delete topics with all their records.
+
+    --matching leaves out internal topics. `millstream topics list --matching` shows what it would delete.
+
+    \b
+    Examples:
+      millstream topics delete orders payments
+      millstream topics delete --matching 'test-.*'
+    """
+    topics = chosen_topics(client, topics, matching, internal=False, may_be_none=if_exists)
+    existing = {found.name or "" for found in client.topics(None)}
+    wanted = [topic for topic in topics if topic in existing or not if_exists]
+    response = send_delete(client, wanted)
+    failures = []
+    for result in response.responses:
+        try:
+            check(result.error_code, result.error_message, about=f"topic {result.name}")
+        except KafkaError as error:
+            question = "" if result.name in existing else did_you_mean(result.name or "", existing)
+            failures.append(KafkaError(error.code, f"{error.message}{question}"))
+    deleted = [result.name for result in response.responses if result.error_code == 0]
+    show_result(
+        {"deleted": deleted},
+        f"Deleted: {', '.join(str(name) for name in deleted)}." if deleted else "",
+        as_json=as_json,
+    )
+    raise_all(failures)
+
+
+_NAMED_TIMES = {
+    "earliest": EARLIEST,
+    "latest": LATEST,
+    "max-timestamp": MAX_TIMESTAMP,
+    "earliest-local": EARLIEST_LOCAL,
+    "latest-tiered": LATEST_TIERED,
+    # The numbers of the protocol, which kafka-get-offsets also accepts.
+    "-2": EARLIEST,
+    "-1": LATEST,
+    "-3": MAX_TIMESTAMP,
+}
+
+
+def offsets(
+    client: Client,
+    topics: Annotated[
+        list[str] | None, typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions.")
+    ] = None,
+    matching: Matching = None,
+    exclude_internal: ExcludeInternal = False,
+    at: Annotated[
+        str | None,
+        typer.Option(
+            "--at",
+            metavar="TIME",
+            help="Show the offset of the first record at or after this time. TIME is an ISO 8601 time, @ and "
+            "milliseconds since 1970, earliest, latest, or max-timestamp (the record with the latest timestamp). "
+            "Tiered storage adds earliest-local (the first record on the leader's disk) and latest-tiered (the last "
+            "one in the object store).",
+        ),
+    ] = None,
+    as_json: Json = False,
+) -> None:
+    """Show the earliest and the end offset of partitions, or the offset at a given time.
+
+    The end offset is the offset that the next record will get. With --at, the offset is -1 if all records are older.
+
+    \b
+    Examples:
+      millstream offsets orders
+      millstream offsets orders:0,1 --at 2026-01-31T12:00:00
+      millstream offsets orders --at max-timestamp --json
+    """
+    wanted = named_partitions(client, chosen_topics(client, topics, matching, internal=not exclude_internal))
+    if at is None:
+        earliest, latest = first_offsets(client, wanted), end_offsets(client, wanted)
+        rows = [
+            {"topic": one[0], "partition": one[1], "earliest": earliest[one], "latest": latest[one]} for one in wanted
+        ]
+        columns = {"topic": "TOPIC", "partition": "PARTITION", "earliest": "EARLIEST", "latest": "END"}
+    else:
+        time = f"@{at}" if at.isdecimal() and len(at) != len("20260131") else at
+        timestamp = _NAMED_TIMES[at] if at in _NAMED_TIMES else parse_time_ms(time)
+        found = list_offsets(client, wanted, timestamp)
+        rows = [
+            {"topic": one[0], "partition": one[1], "offset": found[one].offset, "timestamp": found[one].timestamp}
+            for one in wanted
+        ]
+        columns = {"topic": "TOPIC", "partition": "PARTITION", "offset": "OFFSET", "timestamp": "TIMESTAMP"}
+    show_rows(rows, columns=columns, as_json=as_json)

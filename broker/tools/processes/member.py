@@ -1,0 +1,70 @@
+"""A node of a service, as its supervisor sees it: the process, its state, and when it starts again."""
+
+from __future__ import annotations
+
+import logging
+import signal
+
+from millstream.broker.tools.processes import Started
+from millstream.broker.tools.processes.child import Child
+from millstream.broker.tools.processes.plan import ProcessPlan
+
+logger = logging.getLogger(__name__)
+
+# The pause before a process starts again. After the first failure it does so at once.
+PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0
+# A process that has served for this long had no lasting problem.
+STABLE_S = 60.0
+
+
+class Member:
+    """A node of the service. `start_at_s` is None while it runs, and if it must not start again."""
+
+    def __init__(self, plan: ProcessPlan) -> None:
+        self.plan = plan
+        self.child: Child | None = None
+        self.start_at_s: float | None = 0.0
+        self.has_settings = False
+        # Whether its files allow the start, and whether it waits for the message that it may change them.
+        self.is_checked = self.waits_for_checks = False
+        # Whether the controller has registered it, and whether it waits for the message that it may serve clients.
+        self.has_joined = self.waits_for_others = False
+        # None while it does not serve clients.
+        self.started: Started | None = None
+        self.served_from_s = self.heard_s = 0.0
+        self.kill_at_s: float | None = None
+        self.pause_s = 0.0
+        self.refusals = 0
+        self._is_asked_to_stop = False
+
+    def __str__(self) -> str:
+        return str(self.plan)
+
+    def stop(self) -> None:
+        """Stop it in order. It does not start again by itself. A second call has no effect."""
+        self.start_at_s = None
+        if self.child is not None and not self._is_asked_to_stop:
+            self._is_asked_to_stop = True
+            self.child.send(signal.SIGTERM)
+
+    def load(self, module: str, now_s: float) -> Child | None:
+        """Start the process. Its node waits for its settings.
+
+        None if the system has no memory for it, or the program is being replaced: it starts after a pause."""
+        self.start_at_s = None
+        self.has_settings = self.has_joined = self.waits_for_others = self._is_asked_to_stop = False
+        self.is_checked = self.waits_for_checks = False
+        try:
+            self.child = Child(module, str(self))
+        except OSError as error:
+            logger.error("%s could not be started, and is tried again: %s", self, error)
+            self.failed(now_s)
+        return self.child
+
+    def failed(self, now_s: float) -> None:
+        """Start it again after a pause."""
+        if self.started is not None and now_s - self.served_from_s > STABLE_S:
+            self.pause_s = 0.0
+            self.refusals = 0
+        self.start_at_s = now_s + self.pause_s
+        self.pause_s = min(max(2 * self.pause_s, PAUSE_S_MIN), PAUSE_S_MAX)

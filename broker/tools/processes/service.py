@@ -1,0 +1,85 @@
+"""Decides which processes `millstream serve` runs, and prepares what they share."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Sequence
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
+from millstream.broker.platform.data_directory import LOCK_FILE
+from millstream.broker.tools.processes import Started
+from millstream.broker.tools.processes.moves import Moves, remove_remains
+from millstream.broker.tools.processes.plan import LOOPBACK, former_processes, plan_processes, process_count
+from millstream.broker.tools.processes.supervisor import Supervisor
+
+# How long processes whose supervisor was killed may take to end.
+FORMER_END_S = 5.0
+FORMER_POLL_S = 0.05
+
+
+def run_service(
+    config: BrokerConfig,
+    *,
+    log_level: str,
+    on_ready: Callable[[Started], None],
+    on_stopping: Callable[[signal.Signals], None],
+) -> int | None:
+    """Run all processes until they stop, and return the exit status. None if an ordinary node is enough.
+
+    Raises ConfigError if they could not run together."""
+    count = process_count(config)
+    former = [index for index in former_processes(config) if index >= count]
+    if count == 1 and not former:
+        # The last process may have left just before a crash.
+        remove_remains(os.path.join(config.data_directory, PROCESSES_DIRECTORY))
+        return None
+    with _reserved_port() as reserved:
+        controller_port = reserved.getsockname()[1]
+        if sys.platform != "linux":
+            # Other systems do not let process 0 listen on a port that is bound here.
+            reserved.close()
+        plans = plan_processes(config, count, former=former, controller_port=controller_port)
+        _wait_for_former_processes([plan.directory for plan in plans])
+        return Supervisor(
+            plans,
+            Moves(config.data_directory, count, has_former=bool(former), log_level=log_level),
+            log_level=log_level,
+            on_ready=on_ready,
+            on_stopping=on_stopping,
+        ).run()
+
+
+def _reserved_port() -> socket.socket:
+    """A free port for the controller. It stays bound, so that process 0 can use it again after a failure.
+
+    Linux lets process 0 listen on it all the same, because both sockets have SO_REUSEADDR."""
+    reserved = socket.socket()
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reserved.bind((LOOPBACK, 0))
+    return reserved
+
+
+def _wait_for_former_processes(directories: Sequence[str]) -> None:
+    """After `kill -9`, the processes of the former supervisor may still be ending. If other nodes use the directories,
+    the start is refused later."""
+    deadline = time.monotonic() + FORMER_END_S
+    for directory in directories:
+        try:
+            fd = os.open(os.path.join(directory, LOCK_FILE), os.O_RDWR | os.O_CLOEXEC)
+        except OSError:
+            continue
+        try:
+            while time.monotonic() < deadline:
+                try:
+                    fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                    break
+                except BlockingIOError:
+                    time.sleep(FORMER_POLL_S)
+        finally:
+            os.close(fd)

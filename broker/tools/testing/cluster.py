@@ -1,0 +1,267 @@
+"""`millstream.Cluster`: a Kafka cluster for a test, with one process for each node."""
+
+from __future__ import annotations
+
+import shutil
+import tempfile
+from collections.abc import Collection, Iterable, Mapping
+from os import PathLike
+from pathlib import Path
+from types import TracebackType
+from typing import TYPE_CHECKING, Self, Unpack
+
+from millstream.broker.tools.cli.settings_for_tests import CONTROL_DIRECTORY, SETTINGS_FOR_OLD_DATA, settings_for_tests
+from millstream.broker.tools.testing.cluster_client import ClusterClient, setting_text
+from millstream.broker.tools.testing.faults import Conditions, Fault, add_fault, clear_faults
+from millstream.broker.tools.testing.host_process import ClusterError, HostProcess
+
+if TYPE_CHECKING:
+    from millstream.broker.client.client import Client
+
+LOG_LINES = 20
+NOT_STARTED = "no node of the cluster is running: use it in a `with` block, or call start()"
+
+
+class Cluster(ClusterClient):
+    """A Kafka cluster on this machine. Nodes are numbered from 1.
+
+        with millstream.Cluster(nodes=3) as cluster:
+            producer = confluent_kafka.Producer({"bootstrap.servers": cluster.bootstrap})
+            cluster.create_topic("orders", partitions=3)
+            cluster.kill(2)
+
+    The nodes end when this process ends, for whatever reason. They keep their ports and data when they are restarted.
+    Data and logs are in `directory`. Without a `directory`, they are temporary: they are deleted at the end, but kept
+    if an exception leaves the `with` block.
+
+    `settings` are broker settings, such as {"num.partitions": "4"}. Errors are raised as ClusterError, or as KafkaError
+    if the cluster refuses a request. Methods may be called from any thread.
+
+    With `restore`, the cluster begins with a copy of the backup in this directory, which `millstream backup` made. Each
+    node has a replica of every partition. The backup does not change.
+
+    `setup` is a set-up file with topics, groups and more. Each node applies it whenever it starts.
+    """
+
+    def __init__(
+        self,
+        nodes: int = 1,
+        *,
+        settings: Mapping[str, object] | None = None,
+        directory: str | Path | None = None,
+        restore: str | PathLike[str] | None = None,
+        setup: str | PathLike[str] | None = None,
+    ) -> None:
+        super().__init__(bootstrap="")
+        self._node_count = nodes
+        self._settings = {key: setting_text(value) for key, value in (settings or {}).items()}
+        if setup is not None:
+            self._settings["setup.file"] = str(Path(setup).absolute())
+        self._is_temporary = directory is None
+        self._restore = None if restore is None else Path(restore)
+        self.directory = Path(directory) if directory is not None else Path()
+        self._host: HostProcess | None = None
+        self._running: set[int] = set()
+        # The URLs of the schema registry on each node, if `schema.registry.enable` is set. Otherwise empty.
+        self.schema_registry = ""
+
+    # --- nodes -------------------------------------------------------------------------------------------------
+
+    @property
+    def nodes(self) -> list[int]:
+        """The ids of all nodes."""
+        return list(range(1, self._node_count + 1))
+
+    def start(self, *nodes: int) -> Self:
+        """Start nodes and wait until they are ready: `cluster.start(2)`. Without arguments: all that do not run."""
+        with self._lock:
+            is_first = self._host is None
+            if is_first:
+                self._open()
+            try:
+                self._command("start", nodes or sorted(set(self.nodes) - self._running))
+            except BaseException:
+                if is_first:
+                    self.close()
+                raise
+            self._running.update(nodes or self.nodes)
+        return self
+
+    def stop(self, *nodes: int) -> None:
+        """Shut nodes down (SIGTERM): `cluster.stop(2)`. They hand over their partitions. Without arguments: all."""
+        self._end("stop", nodes)
+
+    def kill(self, *nodes: int) -> None:
+        """End nodes at once (SIGKILL): `cluster.kill(2)`. Without arguments: all."""
+        self._end("kill", nodes)
+
+    def pause(self, *nodes: int) -> None:
+        """Suspend nodes: `cluster.pause(2)`. They keep their connections, but do not respond."""
+        self._end("pause", nodes)
+
+    def resume(self, *nodes: int) -> None:
+        """Let paused nodes continue: `cluster.resume(2)`."""
+        with self._lock:
+            self._command("resume", nodes or self.nodes)
+            self._running.update(nodes or self.nodes)
+
+    # --- faults ------------------------------------------------------------------------------------------------
+
+    def fail(self, api: str, *, error: str, **conditions: Unpack[Conditions]) -> Fault:
+        """Answer requests with an error: `cluster.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", topic="orders")`.
+
+        Faults affect the clients of a test, but not the methods of this class. `conditions` choose the requests: topic,
+        group, client_id, node, skip, times and served (see Conditions).
+        """
+        return self._add_fault(action="error", api=api, error=error, **conditions)
+
+    def delay(self, api: str, *, seconds: float, **conditions: Unpack[Conditions]) -> Fault:
+        """Serve requests later: `cluster.delay("Fetch", seconds=1, client_id="billing-1")`."""
+        return self._add_fault(action="delay", api=api, seconds=seconds, **conditions)
+
+    def silence(self, api: str, **conditions: Unpack[Conditions]) -> Fault:
+        """Do not answer requests: `cluster.silence("Heartbeat", group="billing")`."""
+        return self._add_fault(action="silence", api=api, **conditions)
+
+    def disconnect(self, api: str, **conditions: Unpack[Conditions]) -> Fault:
+        """Close the connection instead of answering: `cluster.disconnect("Produce", served=True, times=1)`."""
+        return self._add_fault(action="disconnect", api=api, **conditions)
+
+    def clear_faults(self) -> None:
+        """Remove all faults: `cluster.clear_faults()`."""
+        clear_faults(self._control_directory)
+
+    def _add_fault(self, **fields: object) -> Fault:
+        return add_fault(self._control_directory, **fields)
+
+    # --- time --------------------------------------------------------------------------------------------------
+
+    def apply_retention(self) -> None:
+        """Delete expired records now, instead of every five minutes: `cluster.apply_retention()`."""
+        self._tell_nodes("/retention")
+
+    def compact(self) -> None:
+        """Compact all topics with cleanup.policy=compact now: `cluster.compact()`."""
+        self._tell_nodes("/compaction")
+
+    def pass_queue_time(self, seconds: float) -> None:
+        """Let time pass for the records that share groups have not finished: `cluster.pass_queue_time(60)`.
+
+        Locks and pauses of released records end earlier, and delayed records are due earlier."""
+        self._tell_nodes(f"/queue-time/{round(seconds * 1000)}")
+
+    @property
+    def control_address(self) -> str:
+        """The address of a node's HTTP server for tests, for `millstream faults --control`."""
+        return self._control_addresses()[0]
+
+    def _tell_nodes(self, path: str) -> None:
+        from millstream.broker.tools.cli.node_control import call_node
+
+        for address in self._control_addresses():
+            call_node(address, "POST", path)
+
+    def _control_addresses(self) -> list[str]:
+        if not self._running:
+            raise ClusterError(NOT_STARTED)
+        return [(self._control_directory / f"node-{node}").read_text() for node in sorted(self._running)]
+
+    @property
+    def _control_directory(self) -> Path:
+        if self._host is None:
+            raise ClusterError(NOT_STARTED)
+        return self.directory / CONTROL_DIRECTORY
+
+    # --- logs --------------------------------------------------------------------------------------------------
+
+    def log_tail(self, lines: int = LOG_LINES) -> str:
+        """The last lines of each node's log: `cluster.log_tail(lines=50)`."""
+        return "\n".join(
+            f"--- node {node}: {path}\n" + "\n".join(path.read_text(errors="replace").splitlines()[-lines:])
+            for node in self.nodes
+            if (path := self.directory / f"node-{node}" / "node.log").exists()
+        )
+
+    def _serving_addresses(self) -> str:
+        if not self._running:
+            raise ClusterError(NOT_STARTED)
+        every = zip(self.nodes, self.bootstrap.split(","), strict=True)
+        return ",".join(address for node, address in every if node in self._running)
+
+    def _serving(self, client: Client) -> Collection[int]:
+        return self._running
+
+    def _explanation(self) -> str:
+        return f". The end of the logs:\n{self.log_tail()}"
+
+    # --- start and end -----------------------------------------------------------------------------------------
+
+    def close(self, *, keep_data: bool = False) -> None:
+        """End all nodes: `cluster.close()`. Temporary data is deleted, unless `keep_data`."""
+        with self._lock:
+            self._disconnect()
+            host, self._host = self._host, None
+            self._running.clear()
+            if host is None:
+                return
+            try:
+                if keep_data:
+                    host.run("keep")
+            finally:
+                host.close()
+
+    def __enter__(self) -> Self:
+        return self.start()
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        explanation = self._explanation() if error is not None else ""
+        self.close(keep_data=error is not None)
+        if error is not None and self._is_temporary:
+            error.add_note(f"Kafka's logs and data are kept in {self.directory}{explanation}")
+
+    def _open(self) -> None:
+        if self._is_temporary:
+            self.directory = Path(tempfile.mkdtemp(prefix="millstream-"))
+        self.directory.mkdir(parents=True, exist_ok=True)
+        settings = {
+            **settings_for_tests(self.directory),
+            **(SETTINGS_FOR_OLD_DATA if self._restore else {}),
+            **self._settings,
+        }
+        host = HostProcess(
+            self.directory,
+            nodes=self._node_count,
+            settings=settings,
+            is_temporary=self._is_temporary,
+            restore=self._restore,
+        )
+        try:
+            addresses = host.answer()
+            self.bootstrap, self.schema_registry = addresses["bootstrap"], addresses["schema_registry"]
+        except BaseException:
+            host.close()
+            if self._is_temporary:
+                shutil.rmtree(self.directory, ignore_errors=True)
+            raise
+        self._host = host
+
+    def _end(self, command: str, nodes: tuple[int, ...]) -> None:
+        with self._lock:
+            self._running.difference_update(nodes or self.nodes)
+            self._command(command, nodes or self.nodes)
+
+    def _command(self, command: str, nodes: Iterable[int]) -> None:
+        wanted = list(nodes)
+        unknown = set(wanted) - set(self.nodes)
+        if unknown:
+            raise ClusterError(f"there is no node {min(unknown)}: the nodes are {', '.join(map(str, self.nodes))}")
+        if self._host is None:
+            raise ClusterError(NOT_STARTED)
+        self._disconnect()
+        self._host.send(command=command, nodes=wanted)
+        # Loaded while the nodes start.
+        import millstream.broker.client.topics  # noqa: F401
+
+        self._host.answer()

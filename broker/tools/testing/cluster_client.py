@@ -1,0 +1,259 @@
+"""Prepares topics for a test and checks its results, on any Kafka cluster."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import TYPE_CHECKING, TypeAlias, TypeVar
+
+from millstream.broker.tools.testing.host_process import ClusterError
+
+if TYPE_CHECKING:
+    from millstream.broker.client.client import Client
+    from millstream.protocol.messages.metadata import MetadataResponsePartition
+    from millstream.protocol.records import Record
+
+T = TypeVar("T")
+Content: TypeAlias = bytes | str
+Records: TypeAlias = Content | Iterable[Content | tuple[Content | None, Content | None]]
+
+# How long a cluster may take to reach a state that a test waits for.
+WAIT_TIMEOUT_S = 30.0
+# How often a waiting method asks the cluster: at first after a millisecond, then after twice as long each time.
+POLL_S_MIN, POLL_S_MAX = 0.001, 0.02
+
+
+class ClusterClient:
+    """Topics, records and groups of the cluster at `bootstrap`. Methods may be called from any thread."""
+
+    def __init__(self, bootstrap: str) -> None:
+        self.bootstrap = bootstrap
+        self._client: Client | None = None
+        # One request at a time.
+        self._lock = threading.RLock()
+
+    def close(self) -> None:
+        """Close the connections."""
+        with self._lock:
+            self._disconnect()
+
+    def create_topic(
+        self,
+        topic: str,
+        *,
+        partitions: int = 1,
+        replication_factor: int = -1,
+        configs: Mapping[str, object] | None = None,
+    ) -> None:
+        """Create a topic: `cluster.create_topic("orders", partitions=3)`. By default it has up to three replicas.
+
+        When this returns, every node knows the topic."""
+        from millstream.broker.client import topics
+
+        texts = {key: setting_text(value) for key, value in (configs or {}).items()}
+        self._ask(
+            lambda client: topics.create_topic(
+                client,
+                topic,
+                partitions=partitions,
+                replication_factor=replication_factor,
+                configs=texts,
+            )
+        )
+        self._wait_until(
+            lambda: self._ask(lambda client: client.retry(lambda: _all_know(client, topic, self._serving(client)))),
+            f"all nodes know topic {topic}",
+        )
+
+    def topics(self) -> list[str]:
+        """The names of all topics except internal ones: `cluster.topics()`."""
+        return [each.name or "" for each in self._ask(lambda client: client.topics(None)) if not each.is_internal]
+
+    def delete_topic(self, topic: str) -> None:
+        """Delete a topic with its records: `cluster.delete_topic("orders")`."""
+        from millstream.broker.client import topics
+
+        self._ask(lambda client: topics.delete_topic(client, topic))
+
+    def produce(self, topic: str, records: Records) -> None:
+        """Write records: `cluster.produce("orders", ["one coffee", ("table 7", "two teas")])`.
+
+        `records` is one value, or a list of values and of tuples with key and value. Text is encoded as UTF-8. Returns
+        when all in-sync replicas have the records."""
+        from millstream.broker.client.producer import Producer
+
+        listed = [records] if isinstance(records, bytes | str | dict) else records
+        pairs = [_key_and_value(record) for record in listed]
+
+        def write(client: Client) -> None:
+            producer = Producer(client, topic)
+            for key, value in pairs:
+                producer.add(key, value, [])
+            producer.flush()
+
+        self._ask(write)
+
+    def records(self, topic: str) -> list[Record]:
+        """All committed records of a topic, partition by partition: `cluster.records("orders")`."""
+        from millstream.broker.client.consumer import Progress, consume
+        from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+
+        def read(client: Client) -> list[Record]:
+            partitions = [(topic, partition) for partition in client.partitions(topic)]
+            begins = list_offsets(client, partitions, EARLIEST)
+            ends = list_offsets(client, partitions, LATEST, read_committed=True)
+            progress = Progress(
+                {one: found.offset for one, found in begins.items()},
+                {one: found.offset for one, found in ends.items()},
+                read_committed=True,
+            )
+            found: dict[tuple[str, int], list[Record]] = {one: [] for one in partitions}
+            for partition, records in consume(client, progress):
+                found[partition] += records
+            return [record for records in found.values() for record in records]
+
+        return self._ask(read)
+
+    def leader(self, topic: str, partition: int = 0) -> int:
+        """The id of the node that leads a partition: `cluster.leader("orders", 0)`.
+
+        After a failure, this waits for the new leader."""
+        leader = -1
+
+        def has_leader() -> bool:
+            nonlocal leader
+            leader = {each.partition_index: each.leader_id for each in self._partitions(topic)}[partition]
+            return leader in self._ask(self._serving)
+
+        self._wait_until(has_leader, f"{topic}-{partition} has a leader")
+        return leader
+
+    def wait_until_in_sync(self, topic: str) -> None:
+        """Wait until all replicas of a topic are in sync: `cluster.wait_until_in_sync("orders")`.
+
+        Then any single node can be killed without losing records."""
+        self._wait_until(
+            lambda: all(set(each.isr_nodes) == set(each.replica_nodes) for each in self._partitions(topic)),
+            f"all replicas of {topic} are in sync",
+        )
+
+    def wait_for_group(self, group: str, *, members: int = 1, timeout_s: float = WAIT_TIMEOUT_S) -> None:
+        """Wait until a consumer group has its members: `cluster.wait_for_group("billing", members=2)`.
+
+        It must have exactly `members` members, and their partitions must be assigned."""
+        from millstream.broker.client.groups import describe_group
+        from millstream.protocol import ErrorCode, KafkaError
+
+        seen = "it does not exist"
+
+        def is_settled() -> bool:
+            nonlocal seen
+            try:
+                found = self._ask(lambda client: describe_group(client, group))
+            except KafkaError as error:
+                if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
+                    raise
+                return members == 0
+            seen = f"its state is {found.state}, with {len(found.members)} members"
+            return len(found.members) == members and found.state == ("Stable" if members else "Empty")
+
+        self._wait_until(is_settled, f"group {group} has {members} members", timeout_s=timeout_s, seen=lambda: seen)
+
+    def expire_session(self, group: str, *, client_id: str | None = None) -> None:
+        """Remove members from a consumer group, as if their sessions had expired: `cluster.expire_session("billing")`.
+
+        Without `client_id`: all members."""
+        from millstream.broker.client.groups import describe_group, remove_members
+
+        members = [
+            member
+            for member in self._ask(lambda client: describe_group(client, group)).members
+            if client_id in (None, member.client_id)
+        ]
+        if not members:
+            raise ClusterError(f"group {group} has no such member")
+        self._ask(lambda client: remove_members(client, group, members))
+
+    def _ask(self, action: Callable[[Client], T]) -> T:
+        from millstream.broker.client.client import Bootstrap, Client, parse_addresses
+
+        with self._lock:
+            if self._client is None:
+                self._client = Client(Bootstrap(parse_addresses(self._serving_addresses()), WAIT_TIMEOUT_S))
+            return action(self._client)
+
+    def _serving_addresses(self) -> str:
+        """The addresses of nodes that respond."""
+        return self.bootstrap
+
+    def _serving(self, client: Client) -> Collection[int]:
+        """The ids of the nodes that respond."""
+        return client.retry(client.brokers)
+
+    def _explanation(self) -> str:
+        """What helps to find out why the cluster does not reach a state."""
+        return ""
+
+    def _disconnect(self) -> None:
+        if self._client is not None:
+            self._client.close()
+            self._client = None
+
+    def _partitions(self, topic: str) -> list[MetadataResponsePartition]:
+        return self._ask(lambda client: client.topics([topic])[0].partitions)
+
+    def _wait_until(
+        self,
+        holds: Callable[[], bool],
+        what: str,
+        *,
+        timeout_s: float = WAIT_TIMEOUT_S,
+        seen: Callable[[], str] = lambda: "",
+    ) -> None:
+        deadline, pause_s = time.monotonic() + timeout_s, POLL_S_MIN
+        while not holds():
+            if time.monotonic() > deadline:
+                now = f" ({seen()})" if seen() else ""
+                raise ClusterError(f"waited {timeout_s:g} s until {what}{now}{self._explanation()}")
+            time.sleep(pause_s)
+            pause_s = min(2 * pause_s, POLL_S_MAX)
+
+
+def _all_know(client: Client, topic: str, nodes: Collection[int]) -> bool:
+    """Whether the topic and its leaders are in the metadata of all these nodes."""
+    from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+
+    # The cluster's metadata has no address of a node that missed its heartbeats. It returns with its next heartbeat.
+    if not set(nodes) <= set(client.brokers()):
+        return False
+    request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
+    for node in nodes:
+        [found] = client.broker(node).send(request, MetadataResponse).topics
+        if found.error_code or any(partition.leader_id < 0 for partition in found.partitions):
+            return False
+    return True
+
+
+def _key_and_value(record: object) -> tuple[bytes | None, bytes | None]:
+    match record:
+        case (key, value):
+            return _encoded(key), _encoded(value)
+        case _:
+            return None, _encoded(record)
+
+
+def _encoded(content: object) -> bytes | None:
+    if isinstance(content, str):
+        return content.encode()
+    if not isinstance(content, bytes | None):
+        raise TypeError(
+            f"a record is bytes, text, or a tuple of key and value, not {type(content).__name__}: use json.dumps for "
+            "other values"
+        )
+    return content
+
+
+def setting_text(value: object) -> str:
+    """A setting as text in Kafka's format."""
+    return str(value).lower() if isinstance(value, bool) else str(value)

@@ -1,0 +1,90 @@
+"""The test's side of the process that runs its nodes (host.py)."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+# Runs the host with the code that the test uses, wherever it was imported from. `-P` keeps the modules of the test's
+# directory out of the way.
+_PROGRAM = "import sys; sys.path.append({!r}); from millstream.broker.tools.testing.host import main; main()"
+
+
+class ClusterError(Exception):
+    """A cluster for tests could not do what was asked. The message says why, and has the end of the node's log."""
+
+
+class HostProcess:
+    """Sends commands to the host. It exits, with all nodes, when this process exits for whatever reason."""
+
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        nodes: int,
+        settings: Mapping[str, str],
+        is_temporary: bool,
+        restore: Path | None = None,
+    ) -> None:
+        if sys.platform == "win32":
+            raise ClusterError("Millstream does not run on Windows itself: use WSL or Docker")
+        program = _PROGRAM.format(str(Path(__file__).parents[4]))  # the directory of the package millstream
+        self._log_path = directory / "host.log"
+        with self._log_path.open("ab") as log:
+            self._process = subprocess.Popen(
+                [sys.executable, "-P", "-c", program],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                # Ctrl-C reaches only the test, which then ends the host.
+                start_new_session=True,
+            )
+        self.send(
+            directory=str(directory),
+            nodes=nodes,
+            settings=dict(settings),
+            is_temporary=is_temporary,
+            restore=None if restore is None else str(restore),
+        )
+
+    def send(self, **command: object) -> None:
+        """Send a command without waiting. Each one needs a call of `answer`."""
+        assert self._process.stdin is not None
+        try:
+            self._process.stdin.write(json.dumps(command).encode() + b"\n")
+            self._process.stdin.flush()
+        except BrokenPipeError:
+            raise self._ended() from None
+
+    def answer(self) -> dict[str, Any]:
+        """Wait for the result of the oldest command without one. Raises ClusterError if it failed."""
+        assert self._process.stdout is not None
+        line = self._process.stdout.readline()
+        if not line:
+            raise self._ended()
+        answer: dict[str, Any] = json.loads(line)
+        if "error" in answer:
+            raise ClusterError(answer["error"])
+        return answer
+
+    def run(self, command: str, nodes: Sequence[int] = ()) -> None:
+        self.send(command=command, nodes=list(nodes))
+        self.answer()
+
+    def close(self) -> None:
+        """Kill all nodes and wait until their data is deleted."""
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        with contextlib.suppress(BrokenPipeError):
+            self._process.stdin.close()
+        self._process.wait()
+        self._process.stdout.close()
+
+    def _ended(self) -> ClusterError:
+        log = self._log_path.read_text(errors="replace")[-2000:] if self._log_path.exists() else ""
+        return ClusterError(f"the process that runs the nodes has ended. The end of its log:\n{log or '(it is empty)'}")

@@ -1,0 +1,98 @@
+"""`millstream acls`, also with the options of kafka-acls."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator
+
+import pytest
+from support.processes.broker_process import BrokerProcess
+
+from millstream.broker.tools.cli.app import run
+
+pytestmark = pytest.mark.slow
+
+Run = Callable[..., str]
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
+    settings = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+    }
+    with BrokerProcess(tmp_path_factory.mktemp("secured"), settings) as running:
+        yield running
+
+
+@pytest.fixture
+def acls(secured: BrokerProcess, capfd: pytest.CaptureFixture[str]) -> Run:
+    """Runs `millstream acls` and checks its exit code. Returns stdout, or stderr if `code` is not 0."""
+
+    def call(arguments: str, code: int = 0) -> str:
+        capfd.readouterr()
+        exit_code = run(["acls", *arguments.split(" "), "--bootstrap-server", secured.bootstrap])
+        output = capfd.readouterr()
+        assert exit_code == code, output.err
+        return output.err if code else output.out
+
+    return call
+
+
+def listed(output: str) -> list[str]:
+    return sorted(" ".join(row.values()) for row in json.loads(output))
+
+
+def test_entries_are_created_listed_and_deleted(acls: Run) -> None:
+    acls("create --allow User:a --producer --topic one --transactional-id tx")
+    acls("create --allow User:b --allow-host 10.0.0.1 --operation describe-configs --topic on --pattern prefixed")
+    acls("create --deny User:b --cluster")
+
+    assert listed(acls("list --topic one --json")) == [
+        "User:a * allow create topic literal one",
+        "User:a * allow describe topic literal one",
+        "User:a * allow write topic literal one",
+        "User:b 10.0.0.1 allow describe-configs topic prefixed on",
+    ]
+    assert listed(acls("list --principal User:b --json")) == [
+        "User:b * deny all cluster literal kafka-cluster",
+        "User:b 10.0.0.1 allow describe-configs topic prefixed on",
+    ]
+    assert listed(acls("delete --allow User:a --operation write --topic one --json")) == [
+        "User:a * allow write topic literal one"
+    ]
+    assert len(listed(acls("delete --principal User:a --principal User:b --json"))) == 6
+    assert listed(acls("list --json")) == []
+
+
+def test_options_of_kafka_acls_work(acls: Run) -> None:
+    acls(
+        "--add --allow-principal User:* --deny-principal User:eve --deny-host 10.0.0.2 --operation Read --topic t "
+        "--resource-pattern-type prefixed"
+    )
+    acls("--add --allow-principal User:c --consumer --topic t2 --group g")
+    assert listed(acls("--list --topic t --resource-pattern-type prefixed --json")) == [
+        "User:* * allow read topic prefixed t",
+        "User:eve 10.0.0.2 deny read topic prefixed t",
+    ]
+    acls("--remove --topic t --resource-pattern-type prefixed --force")
+    assert listed(acls("--list --json")) == [
+        "User:c * allow describe topic literal t2",
+        "User:c * allow read group literal g",
+        "User:c * allow read topic literal t2",
+    ]
+    acls("--remove --allow-principal User:c --force")
+
+
+def test_incomplete_and_invalid_entries_are_rejected(acls: Run) -> None:
+    assert "name a principal" in acls("create --topic t", code=2)
+    assert "not an operation" in acls("create --allow User:a --topic t --operation fly", code=2)
+    assert "name a principal or a resource" in acls("delete", code=2)
+    assert "User:alice" in acls("create --allow alice --topic t", code=1)
+
+
+def test_blanks_around_a_name_are_ignored(secured, capfd) -> None:
+    arguments = ["acls", "create", "--allow", "User:blank", "--topic", " z", "-b", secured.bootstrap]
+    assert run(arguments) == 0
+    assert run(["acls", "list", "--topic", "z", "--json", "-b", secured.bootstrap]) == 0
+    assert listed(capfd.readouterr().out) == ["User:blank * allow all topic literal z"]

@@ -1,0 +1,21 @@
+"""What `millstream cluster start` shows of the partitions."""
+
+from millstream.broker.tools.cli.cluster_screen import ROWS_MAX, PlainScreen
+from millstream.broker.tools.cli.cluster_state import ClusterState, PartitionState
+
+
+def partitions(topic, count, *, leader=1):
+    return [PartitionState(topic, index, leader, 0, (1,), 1, None) for index in range(count)]
+
+
+def test_internal_topics_and_too_many_partitions_take_one_line_each(capfd):
+    internal = partitions("__consumer_offsets", 50) + partitions("__transaction_state", 2, leader=-1)
+    of_users = partitions("wide", 100) + partitions("without", 1, leader=-1)
+
+    PlainScreen().show(ClusterState({1: "running"}, 1, of_users, internal=internal))
+
+    _, _, *rows, hidden, summary = capfd.readouterr().err.splitlines()
+    assert len(rows) == ROWS_MAX
+    assert rows[0].startswith("without-0: leader none")
+    assert hidden == "and 71 more partitions, 71 of them with all replicas in sync"
+    assert summary == "internal topics: 52 partitions, 50 of them with all replicas in sync, 2 without a leader"

@@ -1,0 +1,120 @@
+"""Which modules a command imports: only its own, and for `serve` only what the broker needs."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+import pytest
+import typer
+
+from millstream.broker.tools.cli.commands import SUMMARIES, command_named
+from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand
+from millstream.broker.tools.cli.node_commands import serve
+from millstream.broker.tools.cli.serve import LogLevel, ServeOptions, parse_simple_arguments
+
+WAIT_S = 60
+
+
+def imported_by(code: str) -> set[str]:
+    """The modules that a new Python process has imported after running `code`."""
+    code = f"import sys\n{code}\nimport json; print(json.dumps(sorted(sys.modules)))"
+    ran = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=WAIT_S, check=True)
+    names: list[str] = json.loads(ran.stdout.splitlines()[-1])
+    return set(names)
+
+
+@pytest.mark.slow
+def test_broker_imports_no_other_command_and_no_typer() -> None:
+    """They would slow down the start and stay in the broker's memory."""
+    rejected_start = "from millstream.broker.tools.cli.app import run; assert run(['serve', '--set', 'no.such=1']) == 2"
+
+    imported = imported_by(f"{rejected_start}; import millstream.broker.node.process")
+
+    assert "millstream.broker.node.node" in imported
+    prefix = "millstream.broker.tools.cli."
+    cli_modules = {name.removeprefix(prefix) for name in imported if name.startswith(prefix)}
+    assert cli_modules == {"app", "node_log", "output", "serve"}
+    assert {name for name in imported if name.startswith("millstream.broker.client.")} == {
+        "millstream.broker.client.errors"
+    }
+    unwanted = ("bench", "admin", "faults", "schemas", "telemetry", "backup", "network.http", "security.kerberos")
+    assert not {name for name in imported if name.startswith(tuple(f"millstream.broker.{each}" for each in unwanted))}
+    assert not imported & {"typer", "pydantic", "rich", "confluent_kafka"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("arguments", [["--help"], ["topics", "list", "--help"]], ids=" ".join)
+def test_other_commands_are_not_imported(arguments: list[str]) -> None:
+    imported = imported_by(f"from millstream.broker.tools.cli.app import run; assert run({arguments}) == 0")
+
+    modules = {
+        "node_commands",
+        "produce",
+        "consume",
+        "topics",
+        "configs",
+        "groups",
+        "transactions",
+        "cluster",
+        "log_dump",
+    }
+    assert {name for name in modules if f"millstream.broker.tools.cli.{name}" in imported} == modules & set(arguments)
+    assert not imported & {
+        "millstream.broker.tools.bench.cli",
+        "millstream.broker.node.process",
+        "millstream.broker.node.node",
+    }
+
+
+@pytest.mark.parametrize("name", SUMMARIES)
+def test_summary_equals_first_sentence_of_command_help(name: str) -> None:
+    command = command_named(name)
+    text = command.info.help if isinstance(command, typer.Typer) else command.__doc__
+
+    assert text and " ".join(text.split("\n\n")[0].split()) == SUMMARIES[name]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "options"),
+    [
+        ([], ServeOptions()),
+        (["--json", "--data", "d", "--config", "c"], ServeOptions(as_json=True, data="d", config="c")),
+        (["--port", "9093", "-p", "0"], ServeOptions(port=0)),
+        (["-c", "c", "-d", "d", "-d", "e"], ServeOptions(config="c", data="e")),
+        (["--set", "a=b", "--set=c=d", "-s", "e="], ServeOptions(settings=["a=b", "c=d", "e="])),
+        (["--log-level", "debug", "--data="], ServeOptions(log_level=LogLevel.DEBUG, data="")),
+    ],
+)
+def test_simple_arguments_are_parsed_as_typer_does(
+    arguments: list[str], options: ServeOptions, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    by_typer: list[ServeOptions] = []
+    monkeypatch.setattr("millstream.broker.tools.cli.node_commands.run_broker", by_typer.append)
+    app = typer.Typer()
+    app.command(cls=KafkaCommand)(serve)
+
+    app(args=arguments, standalone_mode=False)
+
+    assert parse_simple_arguments(arguments) == options == by_typer.pop()
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        ["--help"],
+        ["server.properties"],
+        ["--override", "a=b"],
+        ["--dat", "d"],
+        ["--data"],
+        ["--data", "--json"],
+        ["--json=yes"],
+        ["--log-level", "loud"],
+        ["-dd"],
+        ["--"],
+    ],
+    ids=" ".join,
+)
+def test_other_arguments_are_left_to_typer(arguments: list[str]) -> None:
+    assert parse_simple_arguments(arguments) is None

@@ -1,0 +1,38 @@
+"""Commands about many partitions, while one of them has no leader."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+import millstream
+from millstream.broker.client.offsets import commit_offsets
+from millstream.broker.tools.cli.app import run
+from millstream.broker.tools.cli.options import connected
+
+pytestmark = pytest.mark.slow
+
+
+def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.CaptureFixture[str]) -> None:
+    with millstream.Cluster(nodes=3) as cluster:
+        address = ["-b", cluster.bootstrap]
+        run(["topics", "create", "orders", "--partitions", "3", "--replication-factor", "1", *address])
+        with connected(cluster.bootstrap) as client:
+            commit_offsets(client, "billing", {("orders", index): 0 for index in range(3)})
+        cluster.kill(cluster.leader("orders", 1))
+        with connected(cluster.bootstrap) as client:  # to the node that the commands ask, too
+            while all(partition.leader_id >= 0 for partition in client.topics(["orders"])[0].partitions):
+                pass  # the test's timeout ends it
+        capfd.readouterr()
+
+        assert run(["groups", "describe", "billing", "--json", *address]) == 0
+        [described] = json.loads(capfd.readouterr().out)
+        assert [(each["committed"], each["end"], each["lag"]) for each in described["offsets"]] == [
+            (0, 0, 0),
+            (0, None, None),
+            (0, 0, 0),
+        ]
+
+        assert run(["transactions", "find-hanging", "orders", *address]) == 0
+        assert "Left out 1 partition without a leader" in capfd.readouterr().err
