@@ -260,8 +260,8 @@ Tools can change these while the broker runs, and read them back:
 
 def compatibility() -> str:
     """The text of docs/reference/compatibility.md."""
+    from millstream.broker.extensions.schemas import routes
     from millstream.broker.handlers import CONTROLLER_APIS, VERSIONS, docstring_of
-    from millstream.broker.schemas import routes
     from millstream.protocol.api_keys import ApiKey
 
     rows, gaps, differences = [], [], []

@@ -42,7 +42,7 @@ from millstream.protocol.messages.list_offsets import (
 from millstream.wal import StorageError
 
 if TYPE_CHECKING:
-    from millstream.broker.tiering.remote_reader import RemoteReader
+    from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 
 logger = logging.getLogger(__name__)
 

@@ -29,10 +29,10 @@ from millstream.broker.request import internal_session
 from millstream.broker.transactions import BrokerChannel, MarkerWriter, TransactionCoordinator
 
 if TYPE_CHECKING:
+    from millstream.broker.extensions.tiering.tiering import Tiering
     from millstream.broker.share_coordinator import ShareCoordinator, ShareStateClient
     from millstream.broker.share_coordinator.reminders import Reminders
     from millstream.broker.share_partitions import SharePartitionManager
-    from millstream.broker.tiering.tiering import Tiering
 
 
 class Coordinators:

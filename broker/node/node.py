@@ -62,10 +62,10 @@ from millstream.broker.transactions import TransactionVerifier
 from millstream.wal import StorageError
 
 if TYPE_CHECKING:
-    from millstream.broker.admin.admin_port import AdminPort
-    from millstream.broker.faults.control import FaultControl
-    from millstream.broker.schemas.http_port import RegistryPort
-    from millstream.broker.schemas.registry import SchemaRegistry
+    from millstream.broker.extensions.admin.admin_port import AdminPort
+    from millstream.broker.extensions.faults.control import FaultControl
+    from millstream.broker.extensions.schemas.http_port import RegistryPort
+    from millstream.broker.extensions.schemas.registry import SchemaRegistry
 
 logger = logging.getLogger(__name__)
 
@@ -186,7 +186,7 @@ class Node:
         Raises ConfigError if the cluster refuses it. The node still runs then."""
         if self._found.setup is None:
             return
-        from millstream.broker.node.setup import NodeSetup
+        from millstream.broker.extensions.setup.node_setup import NodeSetup
 
         await NodeSetup(
             self._found.setup,
@@ -490,7 +490,7 @@ class Node:
 
     def _serve_schema_registry(self, registry: SchemaRegistry) -> Mapping[int, Api]:
         """Returns the APIs of this node with the one that other nodes use for the registry."""
-        from millstream.broker.schemas.http_port import RegistryPort, with_registry
+        from millstream.broker.extensions.schemas.http_port import RegistryPort, with_registry
 
         self._registry_port = RegistryPort(registry, self._services)
         self._partitions.on_leadership(registry.reserve)

@@ -17,15 +17,15 @@ from millstream.broker.platform.platform import Platform
 from millstream.broker.services import Services
 
 if TYPE_CHECKING:
-    from millstream.broker.admin.admin_port import AdminPort
-    from millstream.broker.admin.meter import NodeMeter
-    from millstream.broker.faults.control import FaultControl
-    from millstream.broker.mirrors.mirrors import Mirrors
-    from millstream.broker.schemas.registry import SchemaRegistry
+    from millstream.broker.extensions.admin.admin_port import AdminPort
+    from millstream.broker.extensions.admin.meter import NodeMeter
+    from millstream.broker.extensions.faults.control import FaultControl
+    from millstream.broker.extensions.mirrors.mirrors import Mirrors
+    from millstream.broker.extensions.schemas.registry import SchemaRegistry
+    from millstream.broker.extensions.telemetry.apis import ClientTelemetry
+    from millstream.broker.extensions.tiering.object_store import ObjectStore
+    from millstream.broker.extensions.tiering.tiering import Tiering
     from millstream.broker.share_partitions import SharePartitionManager
-    from millstream.broker.telemetry.apis import ClientTelemetry
-    from millstream.broker.tiering.object_store import ObjectStore
-    from millstream.broker.tiering.tiering import Tiering
 
 
 async def check_http_addresses(config: BrokerConfig) -> None:
@@ -49,7 +49,7 @@ async def check_http_addresses(config: BrokerConfig) -> None:
 def build_meter(config: BrokerConfig) -> NodeMeter | None:
     if config.admin_port < 0:
         return None
-    from millstream.broker.admin.meter import NodeMeter
+    from millstream.broker.extensions.admin.meter import NodeMeter
 
     return NodeMeter()
 
@@ -63,10 +63,10 @@ def build_admin_port(
     count_requests: Callable[[], None],
     other_processes: Mapping[int, int] | None,
 ) -> AdminPort:
-    from millstream.broker.admin.admin_port import AdminPort
-    from millstream.broker.admin.appended import AppendCounts
-    from millstream.broker.admin.replica_changes import ReplicaChanges
-    from millstream.broker.admin.sources import MetricsSources
+    from millstream.broker.extensions.admin.admin_port import AdminPort
+    from millstream.broker.extensions.admin.appended import AppendCounts
+    from millstream.broker.extensions.admin.replica_changes import ReplicaChanges
+    from millstream.broker.extensions.admin.sources import MetricsSources
 
     replica_changes = ReplicaChanges(services.node_id)
     services.metadata.subscribe(replica_changes.metadata_updated)
@@ -95,7 +95,7 @@ def build_schema_registry(core: NodeCore, metadata: MetadataServices) -> SchemaR
     config = core.dynamic_config.static
     if not config.schema_registry_enable or not config.is_broker:
         return None
-    from millstream.broker.schemas.registry import SchemaRegistry
+    from millstream.broker.extensions.schemas.registry import SchemaRegistry
 
     return SchemaRegistry(
         node_id=config.node_id,
@@ -112,9 +112,9 @@ def build_telemetry(core: NodeCore) -> ClientTelemetry | None:
     config = core.dynamic_config.static
     if not config.telemetry_otlp_endpoint:
         return None
-    from millstream.broker.telemetry.apis import ClientTelemetry
-    from millstream.broker.telemetry.clients import TelemetryClients
-    from millstream.broker.telemetry.collector import Collector
+    from millstream.broker.extensions.telemetry.apis import ClientTelemetry
+    from millstream.broker.extensions.telemetry.clients import TelemetryClients
+    from millstream.broker.extensions.telemetry.collector import Collector
 
     clients = TelemetryClients(
         new_id=core.new_uuid, now_ms=core.clock.monotonic_ms, bytes_max=config.telemetry_max_bytes
@@ -129,7 +129,7 @@ def build_object_store(config: BrokerConfig, platform: Platform) -> ObjectStore 
     """Returns None without tiered storage. Raises ConfigError."""
     if not config.remote_log_storage_system_enable or not config.is_broker:
         return None
-    from millstream.broker.tiering.cloud_store import open_object_store
+    from millstream.broker.extensions.tiering.cloud_store import open_object_store
 
     options = config.object_store_options()
     store: ObjectStore = (platform.open_object_store or open_object_store)(options.pop("url"), options)
@@ -140,8 +140,8 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
     store = build_object_store(core.dynamic_config.static, core.platform)
     if store is None:
         return None
-    from millstream.broker.tiering.remote_log_requests import RemoteLogRequests
-    from millstream.broker.tiering.tiering import Tiering
+    from millstream.broker.extensions.tiering.remote_log_requests import RemoteLogRequests
+    from millstream.broker.extensions.tiering.tiering import Tiering
 
     node_id = core.dynamic_config.static.node_id
     return Tiering(
@@ -172,13 +172,13 @@ class Mirroring:
             self._begin()
 
     def _begin(self) -> Mirrors:
-        from millstream.broker.mirrors.mirrors import Mirrors
+        from millstream.broker.extensions.mirrors.mirrors import Mirrors
 
         self._mirrors = Mirrors(self._services, self._metadata.channel, self._metadata.quorum.wait_applied)
         return self._mirrors
 
     async def _carry_out(self, command: bytes) -> bytes:
-        from millstream.broker.mirrors.commands import carry_out
+        from millstream.broker.extensions.mirrors.commands import carry_out
 
         return await carry_out(self._mirrors or self._begin(), command)
 
@@ -192,7 +192,7 @@ def build_fault_control(
 ) -> FaultControl | None:
     if config.test_control_port < 0:
         return None
-    from millstream.broker.faults.control import FaultControl
+    from millstream.broker.extensions.faults.control import FaultControl
 
     return FaultControl(
         config.test_control_directory or f"{config.data_directory}/test-control",

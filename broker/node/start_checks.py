@@ -48,7 +48,7 @@ from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
 
 if TYPE_CHECKING:
-    from millstream.broker.node.setup_checks import StartSetup
+    from millstream.broker.extensions.setup.node_checks import StartSetup
 
 METADATA, JOURNAL = "metadata", "journal"
 # A start writes a few small files, and the first entries of the metadata log.
@@ -111,7 +111,7 @@ async def check_start(
 
 
 def _checked_setup(config: BrokerConfig, found: DataDirectory) -> StartSetup:
-    from millstream.broker.node.setup_checks import checked_setup
+    from millstream.broker.extensions.setup.node_checks import checked_setup
 
     return checked_setup(
         config,

@@ -33,9 +33,9 @@ from millstream.broker.transactions import TransactionCoordinator, TransactionVe
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
+    from millstream.broker.extensions.tiering.tiering import Tiering
     from millstream.broker.share_coordinator import ShareCoordinator
     from millstream.broker.share_partitions import SharePartitionManager
-    from millstream.broker.tiering.tiering import Tiering
 
 
 async def _no_mirrors(command: bytes) -> bytes:

@@ -23,12 +23,19 @@ from support.processes.confluent import deliver, producer
 
 import millstream
 from millstream.broker.client.connection import Connection
+from millstream.broker.extensions.mirrors.source_reader import (
+    Delivery,
+    Fetched,
+    FetchLimits,
+    Pace,
+    Position,
+    SourceReader,
+)
 from millstream.broker.log import LogConfig, OpenSegment, closed_segments
 from millstream.broker.log.checkpoints import CheckpointFiles
 from millstream.broker.log.disk import Disk, LogDisk, LogFilesystem
 from millstream.broker.log.partition_directory import DelayedDeletions, LogIdentity, NewFiles
 from millstream.broker.log.producer_snapshots import LargeSnapshot
-from millstream.broker.mirrors.source_reader import Delivery, Fetched, FetchLimits, Pace, Position, SourceReader
 from millstream.broker.platform.platform import WorkerThread
 from millstream.broker.security.tls import following_context
 from millstream.protocol import decode, encode, encoding

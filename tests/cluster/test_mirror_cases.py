@@ -30,8 +30,8 @@ from millstream.broker.client.offsets import (
 )
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import add_partitions
-from millstream.broker.mirrors.group_offsets import GroupCopier
-from millstream.broker.mirrors.settings import parse_settings
+from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
+from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 
 PARTITION = ("orders", 0)

@@ -16,9 +16,9 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import deliver, producer, read_partition
 
-from millstream.broker.backup.manifest import read_manifest
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.reassignments import reassign
+from millstream.broker.extensions.backup.manifest import read_manifest
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol.config_numbers import ResourceType

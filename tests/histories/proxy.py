@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any
 
-from millstream.broker.faults.refusals import refusal
+from millstream.broker.extensions.faults.refusals import refusal
 from millstream.protocol import ApiKey, ErrorCode, decode, encode
 from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages import REQUESTS, RESPONSES

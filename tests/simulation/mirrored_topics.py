@@ -11,8 +11,8 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from millstream.broker.controller.mirrors import Change, SetMirror, SetTopicState
+from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage, MirrorState, MirrorTopic
-from millstream.broker.mirrors.mirrors import Mirrors
 from millstream.broker.node.node import Node
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError

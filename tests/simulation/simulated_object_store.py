@@ -11,8 +11,14 @@ import random
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from millstream.broker.extensions.tiering.object_store import (
+    LOG,
+    ObjectMissing,
+    ObjectStoreError,
+    object_key,
+    object_keys,
+)
 from millstream.broker.metadata import RemoteLog, RemoteSegment
-from millstream.broker.tiering.object_store import LOG, ObjectMissing, ObjectStoreError, object_key, object_keys
 
 if TYPE_CHECKING:
     from simulation.cluster import SimulatedCluster

@@ -17,8 +17,8 @@ from types import ModuleType, SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from millstream.broker.client.errors import ClientError, Unreachable
-from millstream.broker.mirrors import link, mirrors, source_reader
-from millstream.broker.mirrors.source import Source, SourceMetadata
+from millstream.broker.extensions.mirrors import link, mirrors, source_reader
+from millstream.broker.extensions.mirrors.source import Source, SourceMetadata
 from millstream.protocol import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData

@@ -19,7 +19,7 @@ from support.toolchains.installs import need
 from support.toolchains.prometheus import EXAMPLES, Prometheus
 
 import millstream
-from millstream.broker.admin.node_metrics import health_families
+from millstream.broker.extensions.admin.node_metrics import health_families
 from millstream.broker.health.node import certificate_findings
 from millstream.broker.security.tls import UsedCertificate
 

@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.client import Client
-from millstream.broker.setup import Change, Outcome, apply_setup, plan_setup, read_setup
+from millstream.broker.extensions.setup import Change, Outcome, apply_setup, plan_setup, read_setup
 from millstream.broker.tools.cli.options import Json, SchemaRegistry
 from millstream.broker.tools.cli.output import counted, say, show, show_json
 

@@ -20,7 +20,7 @@ from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import counted, progress_bar, say, show_json, show_result, show_rows
 
 if TYPE_CHECKING:
-    from millstream.broker.backup import Checked, Completeness, Reconciled, Recovered
+    from millstream.broker.extensions.backup import Checked, Completeness, Reconciled, Recovered
 
 DEFAULT_DATA = "data"
 
@@ -53,7 +53,7 @@ def backup(
       millstream backup /backups/monday
       millstream backup /backups/monday --data /var/lib/millstream --throttle 50000000
     """
-    from millstream.broker.backup import create_backup
+    from millstream.broker.extensions.backup import create_backup
 
     if not os.path.exists(data):
         raise ClientError(f"there is no directory {data}: name the data directory of the node with --data")
@@ -99,7 +99,7 @@ def restore(
       millstream restore /backups/monday --data /var/lib/millstream
       millstream restore /backups/monday --data /tmp/monday --as-new-cluster
     """
-    from millstream.broker.backup import check_backup, restore_backup
+    from millstream.broker.extensions.backup import check_backup, restore_backup
 
     size = size_of(backup)
     what, total = ("Checking", size) if check else ("Restoring", 2 * size)
@@ -130,7 +130,7 @@ def restore(
 
 
 def _say_gaps(gaps: Completeness) -> None:
-    from millstream.broker.backup import some_of
+    from millstream.broker.extensions.backup import some_of
 
     for names, what in (
         (gaps.lost, "Records are missing"),
@@ -144,7 +144,7 @@ def _say_gaps(gaps: Completeness) -> None:
 
 
 def _say_changes(reconciled: Reconciled) -> None:
-    from millstream.broker.backup import some_of
+    from millstream.broker.extensions.backup import some_of
 
     transactions = reconciled.transactions
     for names, what in (
@@ -229,7 +229,7 @@ def recover(
       millstream recover --data /var/lib/millstream --check
       millstream recover --data /var/lib/millstream
     """
-    from millstream.broker.backup import recover_partitions
+    from millstream.broker.extensions.backup import recover_partitions
 
     with errors_of_directories(), progress_bar("Reading", total=size_of(data)) as advance:
         recovered = recover_partitions(data, advance, node_id=node_id, only_check=check)

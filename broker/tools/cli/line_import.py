@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import InvalidRecord, Producer, RecordsRefused
-from millstream.broker.schemas.record_lines import LineParser
+from millstream.broker.extensions.schemas.record_lines import LineParser
 from millstream.broker.tools.cli.interrupts import ended_like_ctrl_c
 from millstream.broker.tools.cli.output import counted, say
 from millstream.protocol.records import Header

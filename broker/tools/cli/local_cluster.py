@@ -106,8 +106,8 @@ class LocalCluster:
             self.security = self._security(is_secure=is_secure)
             config = BrokerConfig.from_properties(self._settings_of(self.plan[0]))
             if config.setup_file or config.create_topics:
+                from millstream.broker.extensions.setup.node_checks import checked_setup
                 from millstream.broker.metadata import EMPTY_IMAGE
-                from millstream.broker.node.setup_checks import checked_setup
 
                 metadata = None if self._has_data(self.plan[0]) else EMPTY_IMAGE
                 checked_setup(config, metadata=metadata, brokers_max=node_count)

@@ -1,4 +1,4 @@
-"""HTTP requests to a node that was started for tests (broker/faults/control.py)."""
+"""HTTP requests to a node that was started for tests (broker/extensions/faults/control.py)."""
 
 from __future__ import annotations
 

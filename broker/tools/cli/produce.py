@@ -14,8 +14,8 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import Producer
-from millstream.broker.schemas.line_files import read_lines
-from millstream.broker.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
+from millstream.broker.extensions.schemas.line_files import read_lines
+from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
 from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
 from millstream.broker.tools.cli.output import counted, progress_bar, show_result

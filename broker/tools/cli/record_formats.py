@@ -10,7 +10,7 @@ from enum import StrEnum
 import typer
 
 from millstream.broker.client.record_objects import Decode, Decoded, no_schema, record_line
-from millstream.broker.schemas.value_framing import Side
+from millstream.broker.extensions.schemas.value_framing import Side
 from millstream.broker.text import plain_text
 from millstream.broker.tools.cli.output import visible_json
 from millstream.protocol.records import Record

@@ -194,7 +194,7 @@ def console_text(config: BrokerConfig, address: str, *, in_container: bool) -> s
 
         setting = f"KAFKA_ADMIN_PORT={DEFAULT_PORT}" if in_container else f"--set admin.port={DEFAULT_PORT}"
         return f"off; {setting} turns it on, with health checks and metrics"
-    from millstream.broker.admin.console_access import needs_login, why_no_console
+    from millstream.broker.extensions.admin.console_access import needs_login, why_no_console
 
     if not address:
         return why_no_console(config)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Self, TypedDict
 from millstream.broker.tools.testing.host_process import ClusterError
 
 if TYPE_CHECKING:
-    from millstream.broker.faults.rules import FaultRule, FaultRules
+    from millstream.broker.extensions.faults.rules import FaultRule, FaultRules
 
 
 class Conditions(TypedDict, total=False):
@@ -52,7 +52,7 @@ class Fault:
 def add_fault(directory: Path, **fields: object) -> Fault:
     """Add a rule for the nodes that share `directory`. Raises ClusterError if it is not valid."""
     # Imported late: most tests have no faults.
-    from millstream.broker.faults.rules import RULES_DIRECTORY, FaultRules, InvalidRule, make_rule
+    from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules, InvalidRule, make_rule
 
     try:
         return Fault(FaultRules(directory / RULES_DIRECTORY), make_rule(fields))
@@ -61,6 +61,6 @@ def add_fault(directory: Path, **fields: object) -> Fault:
 
 
 def clear_faults(directory: Path) -> None:
-    from millstream.broker.faults.rules import RULES_DIRECTORY, FaultRules
+    from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules
 
     FaultRules(directory / RULES_DIRECTORY).clear()

@@ -71,7 +71,7 @@ def _restore(backup: str, directory: Path, cluster: LocalCluster) -> None:
     """Restore a backup for the nodes.
 
     Raises ClientError if the directory has data, or the backup cannot be restored."""
-    from millstream.broker.backup import clone_backup
+    from millstream.broker.extensions.backup import clone_backup
     from millstream.broker.metadata import UnknownMetadata
     from millstream.wal import StorageError
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from os import PathLike
 
 from millstream.broker.client.client import Bootstrap, parse_addresses
-from millstream.broker.setup import SetupError, apply_setup, read_setup
+from millstream.broker.extensions.setup import SetupError, apply_setup, read_setup
 from millstream.broker.tools.testing.cluster_client import WAIT_TIMEOUT_S
 from millstream.broker.tools.testing.host_process import ClusterError
 

@@ -8,11 +8,11 @@ import msgspec
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.durability import PageCache
+from millstream.broker.extensions.tiering.object_store import INDEXES, LOG, SegmentIndexes, object_key
+from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.log import PartitionLog, closed_segments
 from millstream.broker.metadata import EMPTY_REMOTE_LOG, RemoteLog, RemoteSegment, RemoteState
 from millstream.broker.partition import Partition
-from millstream.broker.tiering.object_store import INDEXES, LOG, SegmentIndexes, object_key
-from millstream.broker.tiering.remote_reader import RemoteReader
 from support.log.logs import LogOnDisk
 from support.processes.partition_host import StandaloneHost
 from support.tiering.memory_store import MemoryStore

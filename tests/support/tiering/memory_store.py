@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 
-from millstream.broker.tiering.object_store import ObjectMissing, ObjectStoreError
+from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStoreError
 
 
 class MemoryStore:

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any, cast
 
+from millstream.broker.extensions.tiering.tiering import Tiering
 from millstream.broker.log import LogConfig
 from millstream.broker.metadata import MetadataRecord, RemoteSegmentRecord, RemoteState
 from millstream.broker.partition import Partition
-from millstream.broker.tiering.tiering import Tiering
 from support.log import batch
 from support.processes.data_node import DataNode, data_node
 from support.tiering.copied_log import copy_segments

@@ -15,7 +15,7 @@ from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.offsets import LATEST, list_offsets
 from millstream.broker.client.producer import Producer
-from millstream.broker.schemas.record_lines import InputFormat, InputRecord, line_parser
+from millstream.broker.extensions.schemas.record_lines import InputFormat, InputRecord, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.record_formats import Format, formatter

@@ -24,8 +24,8 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 from support.schemas.random_avro import random_schema
 
-from millstream.broker.schemas.avro_encoding import encode_avro
-from millstream.broker.schemas.avro_schema import parse_avro
+from millstream.broker.extensions.schemas.avro_encoding import encode_avro
+from millstream.broker.extensions.schemas.avro_schema import parse_avro
 from millstream.broker.tools.cli.app import run
 
 ORDER = {

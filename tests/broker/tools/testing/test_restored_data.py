@@ -15,7 +15,7 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer
 
 import millstream
-from millstream.broker.backup.cloning import clone_backup
+from millstream.broker.extensions.backup.cloning import clone_backup
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow

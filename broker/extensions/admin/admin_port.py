@@ -1,0 +1,181 @@
+"""HTTP on the admin port of a node.
+
+| path | response |
+|---|---|
+| /health/live | 200, or 503 if only a restart can help |
+| /health/ready | 200 while this node serves clients, otherwise 503 |
+| /health/safe-to-stop | 200 if the cluster accepts all writes while this node is stopped, otherwise 503 |
+| /metrics | metrics in Prometheus' text format, see metrics.py |
+| all others | the console, see console/console.py |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from http import HTTPStatus
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+from millstream.broker.config import host_and_port, local_host
+from millstream.broker.extensions.admin.console_access import needs_login, why_no_console
+from millstream.broker.extensions.admin.sources import MetricsSources
+from millstream.broker.network.http import (
+    HttpError,
+    HttpRequest,
+    HttpResponse,
+    is_expected_host,
+    is_same_site,
+    json_response,
+)
+from millstream.broker.network.http_server import HttpServer, cannot_listen
+
+if TYPE_CHECKING:
+    import ssl
+
+    from millstream.broker.extensions.admin.console.console import Console
+    from millstream.broker.extensions.admin.metrics import MetricsPage
+    from millstream.broker.extensions.admin.other_processes import OtherProcesses
+
+logger = logging.getLogger(__name__)
+
+# Messages that somebody sends with the console. A form has three bytes for most characters that are no letters or
+# digits, and six for a line break, so a file of 1 MB can have four times as many.
+MESSAGE_BYTES_MAX = 4 * 1024 * 1024
+# The first part of the console's paths.
+CONSOLE_PATHS = {
+    "",
+    "access",
+    "assets",
+    "connect",
+    "groups",
+    "mirrors",
+    "moves",
+    "nodes",
+    "schemas",
+    "search",
+    "topics",
+    "transactions",
+}
+# Probes are often a few lines of shell that read until the connection ends.
+PROBE_HEADERS = {"Connection": "close"}
+
+
+class AdminPort:
+    """The HTTP server for health checks, metrics and the console.
+
+    `count_requests` is called for the first request of metrics, so that a node which is never scraped does no work for
+    them. `other_processes`: see `Node`."""
+
+    def __init__(
+        self,
+        sources: MetricsSources,
+        count_requests: Callable[[], None],
+        other_processes: Mapping[int, int] | None = None,
+    ) -> None:
+        self.port = -1
+        self._others: OtherProcesses | None = None
+        if other_processes is not None:
+            from millstream.broker.extensions.admin.other_processes import OtherProcesses
+
+            self._others = OtherProcesses(other_processes)
+        self._sources = sources
+        self._services = sources.services
+        self._count_requests = count_requests
+        self._host = ""
+        self._console: Console | None = None
+        # The console's URL. Empty if it is off.
+        self.console_url = ""
+        self._metrics: MetricsPage | None = None
+        self._server = HttpServer(self._answer, body_bytes_max=MESSAGE_BYTES_MAX)
+
+    async def start(self, host: str, port: int, tls: ssl.SSLContext | None = None) -> int:
+        """Returns the port. Raises OSError with an explanation for the user."""
+        try:
+            bound = await self._server.start(host, port, tls)
+        except OSError as error:
+            raise cannot_listen(error, "the admin port", host, port, "admin.port or admin.host") from error
+        self._host, self.port = host, bound
+        scheme = "http" if tls is None else "https"
+        logger.info("health and metrics are at %s://%s", scheme, host_and_port(host, bound))
+        if not why_no_console(self._services.config):
+            self.console_url = f"{scheme}://{host_and_port(local_host(host), bound)}"
+        return bound
+
+    def stop(self) -> None:
+        self._server.stop()
+        if self._console is not None:
+            self._console.stop()
+
+    async def _answer(self, request: HttpRequest) -> HttpResponse:
+        is_of_console = request.path.lstrip("/").partition("/")[0] in CONSOLE_PATHS
+        if request.method != "GET" and not (is_of_console and request.method == "POST"):
+            raise HttpError(HTTPStatus.METHOD_NOT_ALLOWED, "use GET", {"Allow": "GET, HEAD"})
+        match request.path:
+            case "/health/live":
+                return _health(await self._services.health.why_not_live())
+            case "/health/ready":
+                return _health(await self._why_not_ready())
+            case "/health/safe-to-stop":
+                # Only operators of clusters need it, so it is not loaded before.
+                from millstream.broker.services.safe_to_stop import why_not_safe_to_stop
+
+                return _health(await why_not_safe_to_stop(self._services))
+            case "/metrics":
+                return await self._metrics_response(request)
+        if is_of_console:
+            return await self._console_response(request)
+        raise HttpError(
+            HTTPStatus.NOT_FOUND,
+            "the paths are /health/live, /health/ready, /health/safe-to-stop and /metrics, and / for the console",
+        )
+
+    async def _why_not_ready(self) -> str:
+        health = self._services.health
+        own = await health.why_not_live() or self._services.state.why_not_serving() or await health.why_no_writes()
+        return own or ("" if self._others is None else await self._others.why_not_ready())
+
+    async def _console_response(self, request: HttpRequest) -> HttpResponse:
+        if reason := why_no_console(self._services.config):
+            raise HttpError(HTTPStatus.FORBIDDEN, reason)
+        host = request.headers.get("host", "")
+        # Prevents DNS rebinding. With logins this is not needed: the page of an attacker has no password.
+        if not needs_login(self._services.config) and not is_expected_host(host, self._host):
+            raise HttpError(HTTPStatus.FORBIDDEN, "open the console at localhost or at the IP address of this node")
+        if request.method == "POST" and not is_same_site(host, request.headers.get("origin")):
+            raise HttpError(HTTPStatus.FORBIDDEN, "another site sent this request")
+        # Imported for the first visit, so that a node without visitors does not load it. In a thread, because it takes
+        # longer than clients should wait.
+        await asyncio.to_thread(import_module, "millstream.broker.extensions.admin.console.console")
+        from millstream.broker.extensions.admin.console.console import Console
+
+        if self._console is None:
+            if not self._services.state.serves_clients:
+                raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the node is starting. Try again in a moment")
+            self._console = Console(self._sources)
+        return await self._console.answer(request)
+
+    async def _metrics_response(self, request: HttpRequest) -> HttpResponse:
+        # Imported late and in a thread, like the console.
+        await asyncio.to_thread(import_module, "millstream.broker.extensions.admin.metrics")
+        from millstream.broker.extensions.admin.metrics import MetricsPage
+        from millstream.broker.extensions.admin.text_format import CONTENT_TYPE
+
+        if self._metrics is None:
+            if not self._services.state.has_started:
+                raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "there are no metrics yet: the node is starting")
+            self._count_requests()
+            self._metrics = MetricsPage(self._sources)
+        page = self._metrics.parts(has_partitions=request.query.get("partitions") != "false")
+        if self._others is not None:
+            page = self._others.add_metrics(page, request.query_text)
+        return HttpResponse(page, CONTENT_TYPE)
+
+
+def _health(problem: str) -> HttpResponse:
+    if problem:
+        return json_response(
+            {"status": "unavailable", "reason": problem}, HTTPStatus.SERVICE_UNAVAILABLE, PROBE_HEADERS
+        )
+    return json_response({"status": "ok"}, headers=PROBE_HEADERS)

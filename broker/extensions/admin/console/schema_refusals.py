@@ -1,0 +1,247 @@
+"""Why the registry refused a schema as incompatible, in sentences that name the fields.
+
+The registry answers as Confluent's does, with codes and paths such as `/fields/2` or `#/Order/1`. Its answer also names
+the version and the level. Both schemas are compared again here, because only they have the names of the fields.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import quote
+
+from millstream.broker.extensions.schemas.avro_compatibility import AvroProblem, avro_problems
+from millstream.broker.extensions.schemas.avro_schema import AvroType, parse_avro
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry, find_references
+
+TYPES = {"AVRO": "Avro", "JSON": "JSON Schema", "PROTOBUF": "Protobuf"}
+REASONS_MAX = 10
+_VERSION = re.compile(r"\{oldSchemaVersion: (\d+)\}, \{oldSchema: ")
+_LEVEL = re.compile(r"\{compatibility: '(\w+)'\}\]$")
+_PROPERTY = re.compile(r"(?:^|/)(?:properties|required|dependencies)/([^/]+)")
+
+# Explanations of Protobuf problems, by a part of the problem's name. The first text is for a new schema that cannot
+# read old messages, and the second one for an old schema that cannot read new messages.
+_KEEP_TYPE = "has another type. Keep its type, or add a field with a new number"
+_PROTOBUF_REASONS = {
+    "MESSAGE_REMOVED": ("was removed. Keep it", "is new, and the earlier version cannot read it"),
+    "REQUIRED_FIELD_ADDED": ("is new and required. Make it optional", "is required and was removed. Keep it"),
+    "REQUIRED_FIELD_REMOVED": ("is required and was removed. Keep it", "is new and required. Make it optional"),
+    "ONEOF_FIELD_REMOVED": ("was removed from its oneof. Keep it", "is new in its oneof. Add it outside of the oneof"),
+    "_ONEOF": ("joins fields that could be set together. Keep them apart", "has lost fields. Keep them in it"),
+    "LABEL_CHANGED": ("has changed between one value and repeated values. Keep it as it was",) * 2,
+    "FIELD_": (_KEEP_TYPE, _KEEP_TYPE),
+}
+_JSON_REASONS = {
+    "PROPERTY_ADDED_TO_UNOPEN": (
+        "is new and required. Add a default to it, or make it optional",
+        "is required and was removed. Keep it",
+    ),
+    "ADDED_TO_OPEN": (
+        "is new, but the earlier version allows any value there. Fields can only be added after a version with "
+        '"additionalProperties": false',
+        "was removed, so new messages could have any value there. Keep it",
+    ),
+    "REMOVED_FROM_CLOSED": ("was removed, and is not allowed any more. Keep it", "is new, and was not allowed before"),
+    "REQUIRED_ATTRIBUTE": (
+        "is required now. Add a default to it, or leave it optional",
+        "is not required any more. Keep it required",
+    ),
+    "TYPE_CHANGED": ("has another type. Keep its type, or add a field with a new name",) * 2,
+    "ENUM_": ("has lost some of its values. Keep them", "has values that the earlier version does not allow"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Reading:
+    """One schema reads the messages of the other one. With `is_backward`, the reader is the new schema."""
+
+    reader: Any
+    writer: Any
+    is_backward: bool
+
+
+async def explain_refusal(ask: AskRegistry, subject: str, kind: str, text: str, answer: str) -> str:
+    """Explain why a schema is incompatible.
+
+    `answer` is the registry's error for the schema `text`. It is returned as it is if it names no version."""
+    version, level = _VERSION.search(answer), _LEVEL.search(answer)
+    if version is None or level is None:
+        return answer
+    reasons: list[str] = []
+    old = await ask(f"/subjects/{quote(subject, safe='')}/versions/{version[1]}", "")
+    if old is not None and (old_kind := old.get("schemaType", "AVRO")) != kind:
+        reasons = [f"That version is in {TYPES[old_kind]}, and this one in {TYPES[kind]}. Choose the same type"]
+    elif old is not None:
+        references = await find_references(old, ask)
+        reasons = await asyncio.to_thread(_reasons, kind, old["schema"], references, text, level[1])
+    shown = reasons[:REASONS_MAX] or [f"The registry says: {answer[: version.start()].partition('[')[2].rstrip(', ')}"]
+    if len(reasons) > REASONS_MAX:
+        shown.append(f"{len(reasons) - REASONS_MAX:,} more reasons are not shown")
+    return ". ".join([f"it is not compatible with version {version[1]} (level {level[1]})", *shown])
+
+
+def _reasons(kind: str, old_text: str, references: Mapping[str, str], new_text: str, level: str) -> list[str]:
+    """Sentences about the incompatibilities of two schemas. Empty if the schemas cannot be compared on this node."""
+    explain = {"AVRO": _avro_reasons, "JSON": _json_reasons, "PROTOBUF": _protobuf_reasons}[kind]
+    reasons: list[str] = []
+    try:
+        old, new = _parse(kind, old_text, references), _parse(kind, new_text, {})
+        if not level.startswith("FORWARD"):
+            reasons += explain(_Reading(new, old, is_backward=True))
+        if not level.startswith("BACKWARD"):
+            reasons += explain(_Reading(old, new, is_backward=False))
+    except (ValueError, RecursionError, ImportError):
+        return []
+    return list(dict.fromkeys(reasons))
+
+
+def _parse(kind: str, text: str, references: Mapping[str, str]) -> Any:
+    # Imported late: JSON and Protobuf need the packages of the extra `schemas`.
+    if kind == "JSON":
+        from millstream.broker.extensions.schemas.json_schema import parse_json_schema
+
+        return parse_json_schema(text, references, is_new=False, normalize=False)
+    if kind == "PROTOBUF":
+        from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
+
+        return parse_protobuf(text, references)
+    return parse_avro(text, references.values(), is_new=False, normalize=False).root
+
+
+def _reason(reasons: Mapping[str, tuple[str, ...]], problem: str, reading: _Reading) -> str:
+    for part, (backward, forward) in reasons.items():
+        if part in problem:
+            return backward if reading.is_backward else forward
+    return f"allows {'fewer' if reading.is_backward else 'more'} values than before"
+
+
+def _field(names: Sequence[str]) -> str:
+    return f"The field {'.'.join(names)}" if names else "The schema"
+
+
+# --- Avro ----------------------------------------------------------------------------------------------------------
+
+
+def _avro_reasons(reading: _Reading) -> Iterator[str]:
+    pending: list[tuple[AvroType, AvroType, list[str]]] = [(reading.reader, reading.writer, [])]
+    compared = {(reading.reader, reading.writer)}
+    while pending:
+        outer_reader, outer_writer, outer_names = pending.pop()
+        for problem in avro_problems(outer_reader, outer_writer):
+            reader, writer, inner_names = _follow(outer_reader, outer_writer, problem.path)
+            names = [*outer_names, *inner_names]
+            # Avro only says that a union lacks a branch, also if the reason is a field of a record in it.
+            branch = _same_branch(reader, writer) if problem.kind == "MISSING_UNION_BRANCH" else None
+            if branch is None or writer is None:
+                yield f"{_field(names)} {_avro_reason(problem, _Reading(reader, writer, reading.is_backward))}"
+            elif (branch, writer) not in compared:
+                compared.add((branch, writer))
+                pending.append((branch, writer, names))
+
+
+def _follow(root: AvroType, written: AvroType, path: Sequence[str]) -> tuple[AvroType, AvroType | None, list[str]]:
+    """The types of reader and writer at a path, and the names of the fields. None if the writer lacks the field."""
+    reader, writer = root, written
+    names = []
+    steps = iter(path)
+    for step in steps:
+        if step == "fields" and (index := int(next(steps))) < len(reader.fields):
+            field = reader.fields[index]
+            names.append(field.name)
+            found = [each.type for each in writer.fields if each.name in (field.name, *field.aliases)]
+            if not found:
+                return field.type, None, names
+            reader, writer = field.type, found[0]
+        elif step in ("items", "values") and reader.items is not None and writer.items is not None:
+            reader, writer = reader.items, writer.items
+        elif step.isdecimal() and int(step) < len(writer.branches):
+            writer = writer.branches[int(step)]
+    return reader, writer, names
+
+
+def _same_branch(union: AvroType, writer: AvroType | None) -> AvroType | None:
+    return next(
+        (each for each in union.branches if writer and (each.kind, each.name) == (writer.kind, writer.name)), None
+    )
+
+
+def _avro_reason(problem: AvroProblem, reading: _Reading) -> str:
+    is_backward = reading.is_backward
+    if reading.writer is None:
+        return (
+            "is new and has no default. Add a default to it"
+            if is_backward
+            else "has no default and was removed. Keep it"
+        )
+    old, new = (reading.writer, reading.reader) if is_backward else (reading.reader, reading.writer)
+    match problem.kind:
+        case "NAME_MISMATCH":
+            return f"has the type name {new.name} instead of {old.name}. Keep the name"
+        case "FIXED_SIZE_MISMATCH":
+            return f"has {new.size} bytes instead of {old.size}. Keep its size"
+        case "MISSING_ENUM_SYMBOLS" if is_backward:
+            return f"has lost the symbols {problem.detail[1:-1]}. Keep them, or add a default to the enum"
+        case "MISSING_ENUM_SYMBOLS":
+            return f"has the new symbols {problem.detail[1:-1]}, and the earlier enum has no default"
+        case "TYPE_MISMATCH" | "MISSING_UNION_BRANCH" if is_backward:
+            return f"has the type {_avro_type(new)}, which cannot read the earlier {_avro_type(old)}. Keep its type"
+        case "TYPE_MISMATCH" | "MISSING_UNION_BRANCH":
+            return (
+                f"can have the type {_avro_type(new)}, which the earlier {_avro_type(old)} cannot read. Keep its type"
+            )
+    return f"is not compatible: {problem.detail}"
+
+
+def _avro_type(each: AvroType) -> str:
+    return " or ".join(map(_avro_type, each.branches)) or each.name or each.kind
+
+
+# --- JSON Schema and Protobuf --------------------------------------------------------------------------------------
+
+
+def _json_reasons(reading: _Reading) -> Iterator[str]:
+    from millstream.broker.extensions.schemas.json_compatibility import json_problems
+
+    for problem, path in json_problems(reading.reader, reading.writer):
+        reason = _reason(_JSON_REASONS, problem, reading)
+        keyword = _PROPERTY.sub("", path).rpartition("/")[2]
+        yield f"{_field(_PROPERTY.findall(path))}{f' ({keyword})' if keyword else ''} {reason}"
+
+
+def _protobuf_reasons(reading: _Reading) -> Iterator[str]:
+    from millstream.broker.extensions.schemas.protobuf_compatibility import protobuf_problems
+
+    for problem, path in protobuf_problems(reading.reader, reading.writer):
+        if problem == "PACKAGE_CHANGED":
+            yield "The package has another name. Keep its name"
+            continue
+        steps = path.split("/")[1:]
+        new, old = (reading.reader, reading.writer) if reading.is_backward else (reading.writer, reading.reader)
+        place = _protobuf_field(new.file, steps) or _protobuf_field(old.file, steps)
+        kind = "message" if problem == "MESSAGE_REMOVED" else "oneof"
+        yield f"{place or f'The {kind} ' + '.'.join(steps)} {_reason(_PROTOBUF_REASONS, problem, reading)}"
+
+
+def _protobuf_field(file: Any, steps: Sequence[str]) -> str | None:
+    """The text that names a field in a sentence.
+
+    `steps` are names of messages and oneofs, and numbers of fields. None if they lead to no field of this file."""
+    messages = file.message_type
+    fields: Sequence[Any] = ()
+    names: list[str] = []
+    for place, step in enumerate(steps):
+        if step.isdecimal():
+            name = next((each.name for each in fields if each.number == int(step)), None)
+            if name is None:
+                return None
+            # More steps lead into an imported message.
+            inner = f"Number {steps[-1]} in the field" if steps[-1].isdecimal() and steps[place + 1 :] else "The field"
+            return f"{inner} {'.'.join([*names, name])} (number {step})"
+        if message := next((each for each in messages if each.name == step), None):
+            messages, fields = message.nested_type, message.field
+            names.append(step)
+    return None

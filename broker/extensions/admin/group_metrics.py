@@ -1,0 +1,201 @@
+"""Metrics of the consumer groups that this node coordinates.
+
+Lag in records has the names of kafka_exporter, and lag in seconds those of kafka-lag-exporter.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import chain, islice
+from typing import TYPE_CHECKING
+
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.admin.group_lag import GroupOffsets, with_starts, with_uncommitted
+from millstream.broker.extensions.admin.text_format import family, labels, single
+from millstream.broker.extensions.admin.unread_times import Position, UnreadTimes
+from millstream.broker.services import Services
+from millstream.broker.services.end_offsets import Connect, end_offsets, start_offsets
+from millstream.protocol import TopicPartition
+
+if TYPE_CHECKING:
+    from millstream.broker.share_partitions import SharePartitionManager
+
+# Partitions of groups that have metrics of their own. A million would make the page 240 MB large.
+PARTITIONS_MAX = 100_000
+
+
+@dataclass(slots=True)
+class GroupLag:
+    """The measured lag of one group. `records` and `seconds` lack partitions whose leader did not answer."""
+
+    offsets: GroupOffsets
+    records: dict[TopicPartition, int] = field(default_factory=dict)
+    seconds: dict[TopicPartition, float] = field(default_factory=dict)
+    records_of_topic: Counter[str] = field(default_factory=Counter)
+    seconds_max: float = 0
+
+
+def measure_lag(
+    groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int], since: Mapping[Position, int]
+) -> Steps[list[GroupLag]]:
+    """Compute the lag of groups in records and seconds.
+
+    `since`: the time in milliseconds of the first record at each position. One partition in each step."""
+    now_ms = time.time() * 1000
+    measured = []
+    for group in groups:
+        lag = GroupLag(group)
+        measured.append(lag)
+        for key, records in group.lags(ends):
+            lag.records[key] = records
+            lag.records_of_topic[key[0]] += records
+            offset = group.committed[key] if key in group.committed else group.uncommitted[key]
+            assert offset is not None
+            written_ms = since.get((key, offset)) if records else now_ms
+            if written_ms is not None:
+                # Producers set the time, so it may be in the future.
+                lag.seconds[key] = max(0, round((now_ms - written_ms) / 1000, 3))
+                lag.seconds_max = max(lag.seconds_max, lag.seconds[key])
+            yield
+    return measured
+
+
+def group_families(groups: Sequence[GroupLag], *, has_partitions: bool) -> Iterator[str]:
+    yield from family(
+        "kafka_consumergroup_members",
+        "Members of a group.",
+        ((labels(consumergroup=group.offsets.group_id), group.offsets.members) for group in groups),
+    )
+    yield from family(
+        "kafka_consumergroup_lag_sum",
+        "Records of a topic that a group has not committed yet.",
+        (
+            (labels(consumergroup=group.offsets.group_id, topic=topic), lag)
+            for group in groups
+            for topic, lag in group.records_of_topic.items()
+        ),
+    )
+    yield from family(
+        "kafka_consumergroup_group_max_lag_seconds",
+        "Age of the oldest record that a group has not committed yet.",
+        ((labels(group=group.offsets.group_id), group.seconds_max) for group in groups if group.seconds),
+    )
+    if has_partitions:
+        yield from _of_partitions(groups)
+
+
+def share_group_families(
+    share_partitions: SharePartitionManager, delayed_jobs: Mapping[str, int], topic_names: Callable[[bytes], str]
+) -> Iterator[str]:
+    """Names of Kafka's ShareGroupMetrics. Kafka counts failures only if a leader has refused dead letters."""
+    metrics, counts = "kafka_server_sharegroupmetrics_deadletterqueue", share_partitions.dead_letter_counts
+    for name, description, count in (
+        ("recordcount_count", "Dead letters that this node has written.", counts.records),
+        ("totalproducerequests_total", "Attempts of this node to write dead letters.", counts.requests),
+        ("failedproducerequests_total", "Attempts to write dead letters that have failed.", counts.failures),
+    ):
+        yield from family(metrics + name, description, ((labels(group=group), sum_) for group, sum_ in count.items()))
+    yield from family(
+        "kafka_server_sharegroupmetrics_redeliverydelayedrecordcount",
+        "Released records that a share group does not get again yet (share.release.backoff.mode).",
+        ((labels(group=group), sum_) for group, sum_ in share_partitions.records_in_backoff().items()),
+    )
+    yield from family(
+        "millstream_delayed_jobs",
+        "Records that a share group does not get yet, because they are not due (share.delivery.delay.enable).",
+        ((labels(group=group), sum_) for group, sum_ in delayed_jobs.items()),
+    )
+    yield from family(
+        "millstream_dead_letters_waiting",
+        "Records that a share group has given up, but whose dead letters are not written yet.",
+        (
+            (
+                labels(
+                    group=identity.group_id,
+                    topic=topic_names(identity.topic_id),
+                    partition=identity.index,
+                    problem=letters.problem,
+                ),
+                letters.count,
+            )
+            for identity, letters in share_partitions.waiting_letters().items()
+        ),
+    )
+
+
+def _of_partitions(groups: Sequence[GroupLag]) -> Iterator[str]:
+    """The metrics of each group in each partition.
+
+    They are the only ones whose number grows with groups and partitions at the same time."""
+    count = sum(len(group.offsets.committed) + len(group.offsets.uncommitted) for group in groups)
+    yield from single(
+        "millstream_group_partitions_left_out",
+        f"Partitions of groups without metrics of their own, because this node has more than {PARTITIONS_MAX:,}.",
+        max(0, count - PARTITIONS_MAX),
+    )
+    yield from family(
+        "kafka_consumergroup_lag",
+        "Records of a partition that a group has not committed yet.",
+        islice(
+            (
+                (labels(consumergroup=group.offsets.group_id, topic=topic, partition=index), lag)
+                for group in groups
+                for (topic, index), lag in group.records.items()
+            ),
+            PARTITIONS_MAX,
+        ),
+    )
+    yield from family(
+        "kafka_consumergroup_group_lag_seconds",
+        "Age of the oldest record of a partition that a group has not committed yet.",
+        islice(
+            (
+                (labels(group=group.offsets.group_id, topic=topic, partition=index), lag)
+                for group in groups
+                for (topic, index), lag in group.seconds.items()
+            ),
+            PARTITIONS_MAX,
+        ),
+    )
+    yield from family(
+        "kafka_consumergroup_current_offset",
+        "Committed offset of a group.",
+        islice(
+            (
+                (labels(consumergroup=group.offsets.group_id, topic=topic, partition=index), offset)
+                for group in groups
+                for (topic, index), offset in group.offsets.committed.items()
+            ),
+            PARTITIONS_MAX,
+        ),
+    )
+
+
+class LagReader:
+    """Measures the lag of groups, in records and in seconds."""
+
+    def __init__(self, services: Services, connect: Connect, slices: Slices) -> None:
+        self._services = services
+        self._connect = connect
+        self._slices = slices
+        self._unread_times = UnreadTimes(services, connect, slices)
+
+    async def complete(self, groups: Sequence[GroupOffsets]) -> tuple[list[GroupOffsets], dict[TopicPartition, int]]:
+        """The same groups with their partitions that have no committed offset, and the ends of all their partitions.
+
+        Call it after the committed offsets were read, so that no lag is negative."""
+        services, image = self._services, self._services.metadata.image
+        groups = await self._slices.run(with_uncommitted(groups, image))
+        wanted = (key for group in groups for key in chain(group.committed, group.uncommitted))
+        ends = await end_offsets(wanted, services, self._connect, self._slices)
+        # A leader that has not answered is not asked again.
+        wanted = (key for group in groups for key in group.uncommitted if key in ends)
+        starts = await start_offsets(wanted, services, self._connect, self._slices)
+        return await self._slices.run(with_starts(groups, starts, image)), ends
+
+    async def measure(self, groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int]) -> list[GroupLag]:
+        since = await self._unread_times.since(groups, ends)
+        return await self._slices.run(measure_lag(groups, ends, since))

@@ -1,0 +1,67 @@
+"""How far share groups have read. Their share coordinators know it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+
+from millstream.broker.extensions.admin.group_lag import GroupOffsets
+from millstream.broker.handlers import describe_share_group_offsets
+from millstream.broker.request import RequestContext, internal_session
+from millstream.broker.services import Services
+from millstream.broker.services.end_offsets import TIMEOUT_MS
+from millstream.protocol import TopicPartition
+from millstream.protocol.api_keys import ApiKey
+from millstream.protocol.messages.share_groups import (
+    DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsResponseTopic,
+)
+
+DESCRIBE_OFFSETS_VERSION = 1
+# Computing the lag of a group takes about a millisecond. Further groups are shown without it.
+GROUPS_MAX = 200
+
+
+def with_offsets(
+    group: GroupOffsets, topics: Iterable[DescribeShareGroupOffsetsResponseTopic], may_see: Callable[[str], bool]
+) -> GroupOffsets:
+    """The group with the offsets of a response, except those of topics that `may_see` refuses."""
+    starts, unfinished = {}, {}
+    unread: dict[TopicPartition, int | None] = {}
+    for topic in topics:
+        is_visible = may_see(topic.topic_name)
+        for each in topic.partitions:
+            if not is_visible or each.error_code:
+                continue
+            key = topic.topic_name, each.partition_index
+            if each.start_offset < 0:
+                unread[key] = None
+                continue
+            starts[key] = each.start_offset
+            if each.lag >= 0:
+                unfinished[key] = each.lag
+    return replace(group, committed=starts, unfinished=unfinished, uncommitted=unread)
+
+
+async def add_share_offsets(groups: Sequence[GroupOffsets], services: Services) -> list[GroupOffsets]:
+    """The groups, with offsets also for share groups. If share coordinators do not answer in time, they are missing."""
+    shared = [group.group_id for group in groups if group.is_shared][:GROUPS_MAX]
+    if not shared:
+        return list(groups)
+    context = RequestContext(
+        ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, DESCRIBE_OFFSETS_VERSION, 0, internal_session(services.node_id)
+    )
+    request = DescribeShareGroupOffsetsRequest(
+        groups=[DescribeShareGroupOffsetsRequestGroup(group_id=name, topics=None) for name in shared]
+    )
+    try:
+        async with asyncio.timeout(TIMEOUT_MS / 1000):
+            response = await describe_share_group_offsets.handle(services, context, request)
+    except TimeoutError:
+        return list(groups)
+    topics = {group.group_id: group.topics for group in response.groups}
+    return [
+        with_offsets(each, topics.get(each.group_id, ()), lambda _: True) if each.is_shared else each for each in groups
+    ]

@@ -1,0 +1,33 @@
+"""What metrics and the console of a node read."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Sequence
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from millstream.broker.extensions.admin.appended import AppendCounts
+from millstream.broker.extensions.admin.meter import NodeMeter
+from millstream.broker.extensions.admin.replica_changes import ReplicaChanges
+from millstream.broker.network import Listener
+from millstream.broker.services import Services
+
+
+class CallRegistry(Protocol):
+    """Returns the JSON of the schema registry for a path and a query. None if there is an error.
+
+    With `body`, it is a POST request or that of `method`, which raises HttpError instead."""
+
+    def __call__(self, path: str, query: str, body: bytes = b"", method: str = "") -> Awaitable[Any]: ...
+
+
+@dataclass(frozen=True, slots=True)
+class MetricsSources:
+    """The objects that metrics and the console read. `ask_registry` is None if the cluster has no schema registry."""
+
+    services: Services
+    listeners: Sequence[Listener]
+    meter: NodeMeter
+    appended: AppendCounts
+    replica_changes: ReplicaChanges
+    ask_registry: CallRegistry | None = None

@@ -1,0 +1,50 @@
+"""Prometheus' text format, version 0.0.4."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from millstream.broker.extensions.admin.timings import Timings
+
+CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
+
+# The labels as text, and the value.
+Sample = tuple[str, float]
+
+_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
+
+
+def labels(**values: object) -> str:
+    """For example `{topic="orders",partition="0"}`."""
+    return "{" + ",".join([f'{name}="{str(value).translate(_ESCAPES)}"' for name, value in values.items()]) + "}"
+
+
+def family(name: str, description: str, samples: Iterable[Sample]) -> Iterator[str]:
+    """The lines of a metric, or nothing if it has no samples. Names that end with `_total` are counters."""
+    is_first = True
+    for of_sample, value in samples:
+        if is_first:
+            is_first = False
+            yield _head(name, description, "counter" if name.endswith("_total") else "gauge")
+        yield f"{name}{of_sample} {value}\n"
+
+
+def summary(name: str, description: str, timings: Iterable[tuple[Timings, int, Mapping[str, str]]]) -> Iterator[str]:
+    """The quantiles of durations in milliseconds, and the number of all events. `timings`: both, and the labels."""
+    is_first = True
+    for recent, count, of_sample in timings:
+        if is_first:
+            is_first = False
+            yield _head(name, description, "summary")
+        for quantile, milliseconds in recent.quantiles_ms():
+            yield f"{name}{labels(**of_sample, quantile=quantile)} {milliseconds}\n"
+        yield f"{name}_count{labels(**of_sample) if of_sample else ''} {count}\n"
+
+
+def _head(name: str, description: str, kind: str) -> str:
+    return f"# HELP {name} {description}\n# TYPE {name} {kind}\n"
+
+
+def single(name: str, description: str, value: float) -> Iterator[str]:
+    """The lines of a metric without labels."""
+    return family(name, description, [("", value)])

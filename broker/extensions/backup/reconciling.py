@@ -1,0 +1,100 @@
+"""Makes the restored partitions of a cluster fit together, if they were copied at different moments.
+
+1. Go back to `Manifest.moment_ms`, if there is one: drop the markers and the records of coordinators that are newer,
+   and what follows them. A transaction is then committed in all its partitions or in none, together with its offsets.
+   Only records that were written during the backup can be dropped: those that the segments in it do not have.
+2. End the transactions that no coordinator would end (`open_transactions.py`).
+3. Move groups back that stand beyond the end of a partition (`group_positions.py`).
+4. Skip the producer ids that the cluster may have given out after the backup. Their producers may still run.
+
+It needs all nodes of the cluster: the processes of one service, or a single node.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from millstream.broker.extensions.backup.group_positions import rewind_consumer_groups, rewind_share_groups
+from millstream.broker.extensions.backup.open_transactions import EndedTransactions, end_transactions
+from millstream.broker.extensions.backup.recovering import PRODUCER_IDS_SKIPPED
+from millstream.broker.extensions.backup.restored_logs import RestoredLogs, headers
+from millstream.broker.metadata import (
+    CONSUMER_OFFSETS,
+    SHARE_GROUP_STATE,
+    TRANSACTION_STATE,
+    MetadataImage,
+    ProducerIdsRecord,
+)
+from millstream.broker.metadata_log import append_as_only_voter
+from millstream.protocol.errors import KafkaError, ProtocolError
+from millstream.wal import CorruptionError, OsFilesystem
+
+OF_COORDINATORS = (CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE)
+
+
+@dataclass(frozen=True, slots=True)
+class Moment:
+    """The moment of the backup that a restore goes back to.
+
+    `segment_ends`: where the segments in the backup end, by node id and directory. They are older than `time_ms`."""
+
+    time_ms: int
+    segment_ends: Mapping[tuple[int, str], int]
+
+
+@dataclass(slots=True)
+class Reconciled:
+    """What `reconcile` has changed. `cut` are the truncated partitions. If some are `offline`, nothing was changed."""
+
+    cut: list[str] = field(default_factory=list)
+    transactions: EndedTransactions = field(default_factory=EndedTransactions)
+    groups: list[str] = field(default_factory=list)
+    offline: list[str] = field(default_factory=list)
+
+
+def is_whole_cluster(image: MetadataImage, node_ids: set[int]) -> bool:
+    """Whether the cluster has no other brokers or controllers. The metadata does not name a single controller."""
+    replicas = {each for topic in image.topics_by_id.values() for one in topic.partitions for each in one.replicas}
+    return {*image.brokers, *image.members, *replicas} <= node_ids
+
+
+def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImage, moment: Moment | None) -> Reconciled:
+    """Run the steps above on the restored data directories.
+
+    `directories` are by node id. The first is that of the controller, which has `image` in its log `metadata`.
+
+    Raises StorageError."""
+    logs = RestoredLogs(directories, image, time.time_ns() // 1_000_000)
+    if logs.offline:
+        logs.abandon()
+        return Reconciled(offline=logs.offline)
+    try:
+        cut = [] if moment is None else _go_back(logs, moment)
+        logs.cut_followers()
+        transactions = end_transactions(logs, has_one_moment=moment is not None)
+        groups = sorted({*rewind_consumer_groups(logs), *rewind_share_groups(logs)})
+    except (KafkaError, ProtocolError) as error:
+        logs.abandon()
+        raise CorruptionError(f"the restored partitions cannot be made to fit together: {error}") from error
+    logs.save()
+    controller = next(iter(directories))
+    skipped = ProducerIdsRecord(controller, 0, image.next_producer_id + PRODUCER_IDS_SKIPPED)
+    append_as_only_voter(OsFilesystem(), metadata, controller, [*logs.elections(), skipped])
+    return Reconciled(cut, transactions, groups)
+
+
+def _go_back(logs: RestoredLogs, moment: Moment) -> list[str]:
+    """Do step 1: truncate the logs to `moment`. Returns the partitions that lost records."""
+    cut = []
+    for key, log in logs.leading.items():
+        kept_offset = min(moment.segment_ends.get((logs.leaders[key], str(log)), 0), log.log_end_offset)
+        for header in headers(log, kept_offset):
+            # Clients choose the time of their own records.
+            has_brokers_time = header.is_control or log.topic in OF_COORDINATORS
+            if has_brokers_time and header.max_timestamp >= moment.time_ms:
+                log.truncate_to(header.base_offset)
+                cut.append(str(log))
+                break
+    return cut

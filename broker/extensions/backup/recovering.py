@@ -1,0 +1,283 @@
+"""Begins a new cluster with the partitions in a data directory whose metadata log is lost for good.
+
+The names of directories and the topic ids in them are enough to create the topics again. What only the metadata log had
+is lost: the settings of topics, users that were added later, permissions and quotas. Where a value is unknown, the new
+metadata has one that cannot harm the records:
+
+| value | chosen |
+|---|---|
+| retention of a topic | unlimited, so that no record is deleted before an operator has set it again |
+| settings of internal topics | those that the broker gives them |
+| leader epoch of a partition | the highest in its records; its first leader gets the next one |
+| next producer id | far above those in all records, so that no new producer is taken for an old one |
+"""
+
+from __future__ import annotations
+
+import os
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from millstream.broker.cluster import read_first_users
+from millstream.broker.config import BrokerConfig
+from millstream.broker.controller import internal_topic, newest_levels
+from millstream.broker.extensions.backup.manifest import ReadOnlyFilesystem
+from millstream.broker.log import (
+    METADATA_FILE,
+    Disk,
+    decode_metadata,
+    journal_entries,
+    parse_directory_name,
+    verified_batches,
+)
+from millstream.broker.metadata import (
+    EMPTY_IMAGE,
+    NO_LEADER,
+    RESOURCE_TOPIC,
+    ClusterIdRecord,
+    ConfigRecord,
+    MetadataDelta,
+    MetadataImage,
+    MetadataRecord,
+    PartitionRecord,
+    ProducerIdsRecord,
+    TopicRecord,
+)
+from millstream.broker.metadata_log import (
+    MetaProperties,
+    WrongDirectory,
+    create_first_log,
+    find_meta_properties,
+    new_uuid,
+    read_metadata,
+    uuid_text,
+    write_meta_properties,
+)
+from millstream.broker.platform.data_directory import DirectoryLock
+from millstream.broker.platform.trial_filesystem import TrialFilesystem
+from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
+from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
+
+KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
+# How many producer ids are skipped. Producers may have got an id although their records were deleted since.
+PRODUCER_IDS_SKIPPED = 1_000_000
+
+
+@dataclass(slots=True)
+class FoundPartition:
+    """What the files of a partition, and the journal, say about it."""
+
+    topic: str
+    index: int
+    topic_id: bytes
+    end_offset: int = 0
+    records: int = 0
+    leader_epoch: int = 0
+    producer_id: int = -1
+
+    def add(self, batch: BatchHeader) -> None:
+        if batch.next_offset <= self.end_offset:
+            return  # the journal has it, too
+        self.end_offset = batch.next_offset
+        self.records += batch.record_count
+        self.leader_epoch = max(self.leader_epoch, batch.partition_leader_epoch)
+        if batch.producer_id < CHOSEN_PRODUCER_ID_MIN:  # the cluster must never count up to chosen ids
+            self.producer_id = max(self.producer_id, batch.producer_id)
+
+
+@dataclass(frozen=True, slots=True)
+class Recovered:
+    """The result of `recover_partitions`.
+
+    `cluster_id` is "" if the directory was only checked. `missing` are partitions that are empty in the cluster."""
+
+    node_id: int
+    cluster_id: str
+    partitions: Sequence[FoundPartition]
+    missing: Sequence[str]
+
+
+def recover_partitions(
+    data: str,
+    on_read: Callable[[int], None] = lambda size: None,
+    *,
+    node_id: int | None = None,
+    only_check: bool = False,
+) -> Recovered:
+    """Create a metadata log and `meta.properties` for the partitions in `data`. Nothing else changes.
+
+    `node_id` is needed if `meta.properties` is lost.
+    Raises DirectoryInUse, WrongDirectory, StorageError, and CorruptionError if files that name partitions are damaged.
+    """
+    lock = DirectoryLock(data)
+    try:
+        properties = find_meta_properties(ReadOnlyFilesystem(), data)
+        node_id = _node_id(data, properties, node_id)
+        _require_lost_metadata(data)
+        partitions = _find_partitions(data, on_read)
+        counts = _partition_counts(partitions)
+        names = {f"{found.topic}-{found.index}" for found in partitions}
+        wanted = [f"{topic}-{index}" for topic, count in counts.items() for index in range(count)]
+        missing = [name for name in wanted if name not in names]
+        if only_check:
+            return Recovered(node_id, "", partitions, missing)
+        lock.claim()
+        cluster_id = uuid_text(new_uuid())
+        image = _new_metadata(data, cluster_id, node_id, partitions, counts)
+        _write(data, image, properties or MetaProperties("", node_id, uuid_text(new_uuid())))
+        return Recovered(node_id, cluster_id, partitions, missing)
+    finally:
+        lock.release()
+
+
+def _node_id(data: str, properties: MetaProperties | None, node_id: int | None) -> int:
+    if properties is None:
+        if node_id is None:
+            raise WrongDirectory(f"{data}/meta.properties is missing: say which node this is, with --node-id")
+        return node_id
+    if node_id not in (None, properties.node_id):
+        raise WrongDirectory(f"{data} is the data directory of node {properties.node_id}, not of node {node_id}")
+    return properties.node_id
+
+
+def _require_lost_metadata(data: str) -> None:
+    names = os.listdir(data) if os.path.isdir(data) else []
+    if "metadata" not in names:
+        if "__cluster_metadata-0" in names:
+            raise WrongDirectory(f"{data} is a data directory of Apache Kafka, and its metadata log is not lost")
+        return
+    cluster_id = read_metadata(TrialFilesystem(ReadOnlyFilesystem()), f"{data}/metadata").cluster_id
+    if cluster_id:
+        raise WrongDirectory(f"{data} has the metadata log of cluster {cluster_id}, so there is nothing to recover")
+
+
+# --- reading -----------------------------------------------------------------------------------------------------
+
+
+def _find_partitions(data: str, on_read: Callable[[int], None]) -> list[FoundPartition]:
+    disk = Disk(ReadOnlyFilesystem(), 1)
+    found: dict[tuple[bytes, int], FoundPartition] = {}
+    ids: dict[str, bytes] = {}
+    try:
+        for name in sorted(os.listdir(data) if os.path.isdir(data) else ()):
+            key = parse_directory_name(name)
+            if key is None:
+                continue
+            topic_id = _topic_id(disk, f"{data}/{name}")
+            if topic_id is None:
+                continue
+            if ids.setdefault(key[0], topic_id) != topic_id:
+                raise CorruptionError(
+                    f"{data}/{name} belongs to another topic than the first partition of {key[0]}: move the "
+                    "directories of one of them to another place"
+                )
+            if copied := found.get((topic_id, key[1])):
+                raise CorruptionError(
+                    f"{data}/{name} and {data}/{copied.topic}-{copied.index} are copies of the same partition: "
+                    "move one of them to another place"
+                )
+            partition = found[topic_id, key[1]] = FoundPartition(*key, topic_id)
+            for batch in _batches(disk, f"{data}/{name}", on_read):
+                partition.add(batch)
+    finally:
+        disk.close()
+    if not found:
+        raise StorageError(f"{data} has no partitions: start the node, or restore a backup")
+    _add_journal(data, found)
+    return sorted(found.values(), key=lambda partition: (partition.topic, partition.index))
+
+
+def _topic_id(disk: Disk, directory: str) -> bytes | None:
+    """Returns the topic id of a directory. None if its creation was interrupted before it had records."""
+    path = f"{directory}/{METADATA_FILE}"
+    has_records = any(name.endswith(".log") and disk.size(f"{directory}/{name}") for name in disk.list(directory))
+    content = disk.read_if_exists(path) or b""
+    return decode_metadata(content, path) if content or has_records else None
+
+
+def _batches(disk: Disk, directory: str, on_read: Callable[[int], None]) -> Iterator[BatchHeader]:
+    """All intact batches. The next start repairs an incomplete end, and refuses a partition that is damaged."""
+    for name in sorted(os.listdir(directory)):
+        if name.endswith(".log"):
+            path = f"{directory}/{name}"
+            for _, batch, header in verified_batches(disk, path, 0, os.path.getsize(path)):
+                on_read(len(batch))
+                yield header
+
+
+def _add_journal(data: str, found: Mapping[tuple[bytes, int], FoundPartition]) -> None:
+    if not os.path.isdir(f"{data}/journal"):
+        return
+    journal = Journal.open(TrialFilesystem(ReadOnlyFilesystem()), f"{data}/journal")
+    try:
+        for entry in journal.replay():
+            if entry.kind != journal_entries.APPEND:
+                continue
+            appended = journal_entries.decode(entry.kind, entry.payload)
+            partition = found.get((appended.topic_id, appended.partition))
+            if partition is not None:
+                for _, header in iterate_batches(appended.records):
+                    partition.add(header)
+    finally:
+        journal.close()
+
+
+# --- the new metadata --------------------------------------------------------------------------------------------
+
+
+def _partition_counts(partitions: Sequence[FoundPartition]) -> dict[str, int]:
+    """The number of partitions by topic, as far as this node knows: it may have had no replica of some."""
+    found: dict[str, set[int]] = defaultdict(set)
+    for partition in partitions:
+        found[partition.topic].add(partition.index)
+    counts = {topic: max(indexes) + 1 for topic, indexes in found.items()}
+    for topic, indexes in found.items():
+        internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
+        if internal is not None and len(indexes) < counts[topic]:
+            # The partition count decides where a group or transaction has its state.
+            counts[topic] = max(counts[topic], internal.num_partitions)
+    return counts
+
+
+def _new_metadata(
+    data: str, cluster_id: str, node_id: int, partitions: Sequence[FoundPartition], counts: Mapping[str, int]
+) -> MetadataImage:
+    records: list[MetadataRecord] = [
+        ClusterIdRecord(cluster_id),
+        *newest_levels([]),
+        *read_first_users(ReadOnlyFilesystem(), data),
+    ]
+    epochs = {(found.topic, found.index): found.leader_epoch for found in partitions}
+    for topic, topic_id in {found.topic: found.topic_id for found in partitions}.items():
+        records.append(TopicRecord(topic, topic_id))
+        records += [
+            PartitionRecord(topic_id, index, [node_id], [node_id], NO_LEADER, epochs.get((topic, index), 0))
+            for index in range(counts[topic])
+        ]
+        internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
+        configs = KEEP_EVERYTHING if internal is None else internal.configs
+        records += [ConfigRecord(RESOURCE_TOPIC, topic, key, value) for key, value in configs.items()]
+    next_producer_id = max(found.producer_id for found in partitions) + 1 + PRODUCER_IDS_SKIPPED
+    records.append(ProducerIdsRecord(node_id, 0, next_producer_id))
+    delta = MetadataDelta(EMPTY_IMAGE)
+    delta.replay_all(records)
+    return delta.complete(1)
+
+
+def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:
+    """Write the new metadata log and `meta.properties`.
+
+    The metadata log gets its name last. Without it the node does not start, and the command can be repeated."""
+    filesystem = OsFilesystem()
+    incomplete = f"{data}/metadata.incomplete"
+    for former in (
+        incomplete,
+        f"{data}/metadata",
+    ):  # an existing metadata log belongs to no cluster, as was checked before
+        if filesystem.exists(former):
+            filesystem.remove_directory(former)
+    create_first_log(filesystem, incomplete, image, properties.node_id)
+    write_meta_properties(filesystem, data, replace(properties, cluster_id=image.cluster_id))
+    filesystem.rename(incomplete, f"{data}/metadata")
+    filesystem.sync_directory(data)

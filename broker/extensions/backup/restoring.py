@@ -1,0 +1,306 @@
+"""Checks a backup, and restores it into an empty data directory."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
+from millstream.broker.controller.mirrors import SetTopicState, decide_mirror_change
+from millstream.broker.extensions.backup.completeness import (
+    Completeness,
+    CopiedNode,
+    compare,
+    copied_metadata,
+    newest_metadata,
+    some_of,
+)
+from millstream.broker.extensions.backup.copying import COPY_BYTES, sync_files
+from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
+from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
+from millstream.broker.log import BOOT_ID, Disk, parse_directory_name, verified_batches
+from millstream.broker.metadata import (
+    NO_LEADER,
+    MetadataDelta,
+    MetadataImage,
+    MetadataRecord,
+    MirrorState,
+    PartitionChangeRecord,
+    RemoveMirrorRecord,
+    UnregisterBrokerRecord,
+)
+from millstream.broker.metadata_log import (
+    begin_new_cluster,
+    is_voter,
+    new_uuid,
+    read_meta_properties,
+    read_metadata,
+    uuid_text,
+    write_meta_properties,
+)
+from millstream.broker.platform.data_directory import DirectoryLock, create_private
+from millstream.checksum import crc32c
+from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed
+
+# Names that an empty directory may have: file systems create them in their root directory.
+IGNORED = {"lost+found"}
+INCOMPLETE_METADATA = f"{METADATA}.incomplete"
+
+
+@dataclass(slots=True)
+class Checked:
+    """The result of checking or restoring a backup.
+
+    `missing`: partitions that are empty in the new cluster, because the node had no replica of them.
+
+    `segment_ends`: where the segments of each partition end, by node id and directory."""
+
+    manifest: Manifest
+    partitions: int
+    batches: int = 0
+    records: int = 0
+    bytes: int = 0
+    missing: Sequence[str] = ()
+    completeness: Completeness = field(default_factory=Completeness)
+    segment_ends: dict[tuple[int, str], int] = field(default_factory=dict)
+    reconciled: Reconciled = field(default_factory=Reconciled)
+
+
+def check_backup(
+    backup: str, on_read: Callable[[int], None] = lambda size: None, *, accept_loss: bool = False
+) -> Checked:
+    """Read every file, check every batch of records, and compare the partitions with the metadata.
+
+    Raises StorageError if the backup is incomplete, CorruptionError with file and position if it is damaged, and
+    UnknownMetadata if it is of a newer version. With `accept_loss`, partitions may lack their records."""
+    parts = _parts(backup)
+    checked = Checked(parts[""], 0)
+    for part, manifest in parts.items():
+        _check_files(f"{backup}{part}", manifest, checked, on_read)
+    nodes = [
+        CopiedNode(f"{backup}{part}", each.node_id, each.files, copied_metadata(f"{backup}{part}", each.files))
+        for part, each in parts.items()
+    ]
+    checked.completeness = compare(newest_metadata(nodes), nodes)
+    if (lost := checked.completeness.lost) and not accept_loss:
+        raise StorageError(
+            f"{backup} is not a complete backup: it lacks records of {some_of(lost)}. They may have moved while it was "
+            "made. Use another backup, or restore the rest with --accept-loss"
+        )
+    return checked
+
+
+def _parts(backup: str) -> dict[str, Manifest]:
+    """The manifest of each process, by what follows the directory of the backup in its path. Process 0 comes first."""
+    first = read_manifest(backup)
+    parts = [f"/{PROCESSES_DIRECTORY}/{number}" for number in first.processes]
+    others = {part: read_manifest(f"{backup}{part}") for part in parts}
+    for part, manifest in others.items():
+        if manifest.moment_ms != first.moment_ms or manifest.cluster_id not in ("", first.cluster_id):
+            raise StorageError(f"{backup}{part} belongs to another backup than {backup}: put the right one back")
+    return {"": first} | others
+
+
+def _check_files(backup: str, manifest: Manifest, checked: Checked, on_read: Callable[[int], None]) -> None:
+    directories = {name.partition("/")[0] for name in manifest.files}
+    checked.partitions += sum(parse_directory_name(name) is not None for name in directories)
+    for name, (size, crc) in manifest.files.items():
+        path = f"{backup}/{name}"
+        found = os.path.getsize(path) if os.path.exists(path) else None
+        if found != size:
+            what = "is missing" if found is None else f"is damaged: it has {found} bytes instead of {size}"
+            raise CorruptionError(f"{path} {what}")
+        if name.endswith(".log"):
+            key = (manifest.node_id, name.partition("/")[0])
+            checked.segment_ends[key] = max(checked.segment_ends.get(key, 0), _check_log(path, size, crc, checked))
+        elif crc_of(path) != crc:
+            raise CorruptionError(_where_damaged(backup, name))
+        checked.bytes += size
+        on_read(size)
+
+
+def _check_log(path: str, size: int, crc: int, checked: Checked) -> int:
+    """Verify the batches and the checksum of a segment. Returns the end offset of the segment."""
+    disk = Disk(ReadOnlyFilesystem(), 1)
+    position, offset, found = 0, int(os.path.basename(path)[:20]), 0
+    for _, batch, header in verified_batches(disk, path, 0, size):
+        checked.batches += 1
+        checked.records += header.record_count
+        found = crc32c(batch, found)
+        position, offset = position + len(batch), header.next_offset
+    disk.close()
+    if position != size or found != crc:
+        raise CorruptionError(f"{path} is damaged at byte {position} (offset {offset})")
+    return offset
+
+
+def crc_of(path: str) -> int:
+    crc = 0
+    with open(path, "rb") as file:
+        while part := file.read(COPY_BYTES):
+            crc = crc32c(part, crc)
+    return crc
+
+
+def _where_damaged(backup: str, name: str) -> str:
+    """Names the damaged file. For a journal, also the position of the damage: other files are small."""
+    directory, _, file = name.rpartition("/")
+    position = 0
+    if directory in (JOURNAL, METADATA) and file.endswith(".wal"):
+        try:
+            for segment, parts in read_committed(ReadOnlyFilesystem(), f"{backup}/{directory}"):
+                position += sum(map(len, parts)) if segment == file else 0
+        except CorruptionError as error:
+            return str(error)
+    is_cut = 0 < position < os.path.getsize(f"{backup}/{name}")
+    return f"{backup}/{name} is damaged" + (f" at byte {position}" if is_cut else "")
+
+
+def restore_backup(
+    backup: str,
+    data: str,
+    on_copied: Callable[[int], None] = lambda size: None,
+    *,
+    as_new_cluster: bool = False,
+    accept_loss: bool = False,
+) -> Checked:
+    """Check the backup and copy it to `data`, which must be empty or missing.
+
+    With `as_new_cluster`, the node can then run without the other nodes of its cluster.
+
+    The metadata log is renamed last. Without it, a node does not start, so an incomplete restore is never used.
+    Raises DirectoryInUse, StorageError and CorruptionError."""
+    if os.path.isdir(data) and set(os.listdir(data)) - IGNORED:
+        raise StorageError(f"{data} is not empty: a backup can only be restored into an empty directory")
+    if as_new_cluster:
+        require_one_process(backup)
+    checked = check_backup(backup, on_copied, accept_loss=accept_loss)
+    parts = _parts(backup)
+    filesystem, metadata = OsFilesystem(), f"{data}/{INCOMPLETE_METADATA}"
+    lock = DirectoryLock(data)
+    try:
+        lock.claim()
+        for part, manifest in parts.items():
+            _copy(
+                f"{backup}{part}", f"{data}{part}", manifest, INCOMPLETE_METADATA if not part else METADATA, on_copied
+            )
+        has_peers = len(read_metadata(filesystem, metadata).brokers) > 1
+        if as_new_cluster:
+            checked.missing = separate(checked.manifest, data, metadata)
+        # With these values of `flush`, the partitions of one node have no common moment.
+        has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
+        if has_peers or not has_journals:
+            moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
+            checked.reconciled = _reconcile(
+                data, parts, None if moment_ms is None else Moment(moment_ms, checked.segment_ends)
+            )
+        filesystem.rename(metadata, f"{data}/{METADATA}")
+        filesystem.sync_directory(data)
+    finally:
+        lock.release()
+    return checked
+
+
+def require_one_process(backup: str) -> None:
+    """Raises StorageError if the backup has the data of several processes."""
+    if count := len(read_manifest(backup).processes):
+        raise StorageError(
+            f"{backup} has the data of {count + 1} processes, which are nodes of one cluster. It can only be restored "
+            "as a whole"
+        )
+
+
+def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: Callable[[int], None]) -> None:
+    """Copy the files of one node. Its metadata log gets the name `metadata`."""
+    create_private(data)
+    renamed = {
+        name: name.replace(METADATA, metadata, 1) if name.startswith(f"{METADATA}/") else name
+        for name in manifest.files
+    }
+    for name, target in renamed.items():
+        os.makedirs(os.path.dirname(f"{data}/{target}"), exist_ok=True)
+        shutil.copyfile(f"{backup}/{name}", f"{data}/{target}")
+        shutil.copystat(f"{backup}/{name}", f"{data}/{target}")
+        on_copied(manifest.files[name][0])
+    sync_files(data, renamed.values())
+
+
+def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) -> Reconciled:
+    """Call `reconcile` for the restored nodes, unless the cluster has other nodes, whose replicas would then differ."""
+    metadata = f"{data}/{INCOMPLETE_METADATA}"
+    image = read_metadata(OsFilesystem(), metadata)
+    directories = {manifest.node_id: f"{data}{part}" for part, manifest in parts.items()}
+    if not is_whole_cluster(image, set(directories)) or not is_voter(OsFilesystem(), metadata, parts[""].node_id):
+        return Reconciled()
+    return reconcile(directories, metadata, image, moment)
+
+
+# Turns a restored node into a cluster of its own.
+#
+# The node gets all partitions. Those that it had no replica of are empty, because their records are on other nodes.
+
+
+def separate(manifest: Manifest, data: str, metadata: str) -> list[str]:
+    """Change the restored data directory, with its metadata log in the directory `metadata`.
+
+    The cluster gets another id, so that the node never joins its former cluster. Returns the partitions that are empty.
+    """
+    filesystem, cluster_id = OsFilesystem(), uuid_text(new_uuid())
+    nodes = [manifest.node_id]
+    image = begin_new_cluster(filesystem, metadata, nodes, partial(with_replicas_on, nodes, cluster_id))
+    write_meta_properties(filesystem, data, replace(read_meta_properties(filesystem, data), cluster_id=cluster_id))
+    directories = {name.partition("/")[0] for name in manifest.files}
+    partitions = [
+        f"{topic.name}-{each.partition}" for topic in image.topics_by_id.values() for each in topic.partitions
+    ]
+    return [name for name in partitions if name not in directories]
+
+
+def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) -> MetadataImage:
+    """The metadata of a new cluster with these nodes, which have a replica of every partition.
+
+    No partition has a leader until the nodes register."""
+    delta = MetadataDelta(replace(image, cluster_id=cluster_id, members={}))
+    for broker in image.brokers.values():
+        delta.replay(UnregisterBrokerRecord(broker.node_id, broker.broker_epoch))
+    for topic in image.topics_by_id.values():
+        for partition in topic.partitions:
+            delta.replay(
+                PartitionChangeRecord(
+                    topic.topic_id,
+                    partition.partition,
+                    replicas=nodes,
+                    isr=nodes,
+                    leader=NO_LEADER,
+                    adding_replicas=[],
+                    removing_replicas=[],
+                    last_directory=b"",
+                )
+            )
+    delta.replay_all(_end_mirrors(image))
+    return delta.complete(image.metadata_offset)
+
+
+def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
+    """Returns records that remove outgoing mirrors and pause incoming ones.
+
+    The former cluster may still run. Its mirrors must not send the records of this one, too, and the restored topics
+    must not lose what their source has deleted since."""
+    records: list[MetadataRecord] = []
+    for name, mirror in image.mirrors.items():
+        if mirror.settings.get("mirror.direction") == "out":
+            records.append(RemoveMirrorRecord(name))
+            continue
+        for copy in image.mirror_topics.values():
+            if copy.mirror != name:
+                continue
+            states = {copy.state_of(index) for index in range(len(image.topics_by_id[copy.topic_id].partitions))}
+            # A topic that is being cut cannot be paused.
+            state = MirrorState.FAILED if MirrorState.LOG_TRUNCATION in states else MirrorState.PAUSED
+            end = SetTopicState(name, [copy.topic_id], state, "this cluster began with a backup")
+            records += decide_mirror_change(image, BrokerConfig.from_properties({}), end, new_uuid)[0]
+    return records

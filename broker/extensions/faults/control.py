@@ -1,0 +1,95 @@
+"""HTTP on a loopback port of a node that was started for tests.
+
+    GET    /faults         the rules: [{"id": "...", "applied": 2, "rule": {...}}]
+    POST   /faults         add a rule, see FaultRule: {"action": "error", "api": "Produce", "error": "NOT_COORDINATOR"}
+    DELETE /faults         remove all rules
+    DELETE /faults/ID      remove one
+    POST   /retention      delete expired records now
+    POST   /compaction     compact all compacted topics now
+    POST   /queue-time/MS  let time pass for the records that share groups have not finished
+
+Rules apply to all nodes of the cluster, the others to this node. Bodies are JSON. An error is {"error": "why"}.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Awaitable, Callable, Mapping
+from http import HTTPStatus
+from pathlib import Path
+
+from millstream.broker.extensions.faults.injection import Faults
+from millstream.broker.extensions.faults.rules import RULES_DIRECTORY, FaultRules, InvalidRule, address_file, parse_rule
+from millstream.broker.network import Api
+from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, json_response
+from millstream.broker.network.http_server import HttpServer
+
+logger = logging.getLogger(__name__)
+
+HOST = "127.0.0.1"
+
+Actions = Mapping[str, Callable[[], Awaitable[None]]]
+
+
+class FaultControl:
+    """The fault rules of a node, and the HTTP server that changes them.
+
+    All nodes of a cluster share `directory`. It contains the rules, and a file `node-ID` with each node's address.
+    `actions` are run by a POST request to their name. `pass_queue_time` gets ms.
+    """
+
+    def __init__(self, directory: str, node_id: int, actions: Actions, pass_queue_time: Callable[[int], None]) -> None:
+        self._address_path = os.path.join(directory, address_file(node_id))
+        self._rules = FaultRules(os.path.join(directory, RULES_DIRECTORY))
+        self._faults = Faults(self._rules, node_id)
+        self._actions = actions
+        self._pass_queue_time = pass_queue_time
+        self._server = HttpServer(self._serve)
+
+    def apis(self, apis: Mapping[int, Api]) -> Mapping[int, Api]:
+        """`apis` with handlers that apply the fault rules."""
+        return self._faults.apis(apis)
+
+    async def start(self, port: int) -> None:
+        """Listen on `port`, or on any free one if it is 0."""
+        self._publish_address(f"{HOST}:{await self._server.start(HOST, port)}")
+
+    def _publish_address(self, address: str) -> None:
+        Path(self._address_path).write_text(address, encoding="ascii")
+        logger.warning("this node is for tests: http://%s can make its requests fail (test.control.port)", address)
+
+    def stop(self) -> None:
+        """Close the connections of requests that wait because of a rule, and stop listening."""
+        self._faults.stop()
+        self._server.stop()
+
+    async def _serve(self, request: HttpRequest) -> HttpResponse:
+        return json_response(await self._answer(request.method, request.path, request.body))
+
+    async def _answer(self, method: str, path: str, body: bytes) -> object:
+        name, _, rule_id = path.strip("/").partition("/")
+        match method, name:
+            case "GET", "faults":
+                return [
+                    {"id": each, "applied": self._rules.applied(each, rule), "rule": rule.as_json()}
+                    for each, rule in self._rules.read().items()
+                ]
+            case "POST", "faults":
+                try:
+                    return {"id": self._rules.add(parse_rule(body))}
+                except InvalidRule as error:
+                    raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
+            case "DELETE", "faults" if not rule_id:
+                self._rules.clear()
+            case "DELETE", "faults":
+                if not self._rules.remove(rule_id):
+                    raise HttpError(HTTPStatus.NOT_FOUND, f"there is no fault {rule_id}")
+            case "POST", "queue-time" if rule_id.isdecimal():
+                self._pass_queue_time(int(rule_id))
+            case "POST", _ if name in self._actions:
+                await self._actions[name]()
+            case _:
+                known = ", ".join(("faults", *self._actions, "queue-time/MS"))
+                raise HttpError(HTTPStatus.NOT_FOUND, f"{method} {path} is unknown; the paths are {known}")
+        return {}

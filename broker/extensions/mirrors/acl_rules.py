@@ -1,0 +1,117 @@
+"""Which access control entries a mirror copies, what they are for the copies, and which ones a cluster lacks."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+import msgspec
+
+from millstream.broker.client.acls import EVERYTHING, Row, describe_acls
+from millstream.broker.client.client import Client
+from millstream.broker.extensions.mirrors.remarks import Skip, name_first
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.patterns import name_matcher
+from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, host_problem, word_of
+from millstream.protocol import ApiKey, ErrorCode, KafkaError
+
+EVERY_NAME = "*"
+# The parts of a rule of `acls.include`, in this order.
+PARTS = ("resource", "name", "operation", "permission", "principal", "host")
+
+
+def name_missing_acls(settings: MirrorSettings, skip: Skip, source: Client, target: Client) -> None:
+    """Name the entries of the source that the cluster of the copies lacks. Raises ClientError."""
+    try:
+        wanted = wanted_acls(settings, _entries(source), skip)
+        missing = wanted - _known(_entries(target)) if wanted else set()
+    except KafkaError as error:
+        skip("acls", "all", f"they cannot be compared: {error}")
+        return
+    if names := sorted(f"{acl.principal} on {word_of(acl.resource)} {acl.name}" for acl in missing):
+        skip("acl", name_first(names, "entries"), "the cluster of the copy lacks it. To add it: millstream acls create")
+
+
+def _entries(client: Client) -> list[Row]:
+    if ApiKey.DESCRIBE_ACLS not in client.any().api_versions:
+        return []
+    try:
+        return describe_acls(client, EVERYTHING)
+    except KafkaError as error:
+        if error.code is not ErrorCode.SECURITY_DISABLED:
+            raise
+        return []
+
+
+def _known(rows: list[Row]) -> set[Acl]:
+    found = set()
+    for row in rows:
+        with suppress(ValueError):
+            found.add(acl_of(row))
+    return found
+
+
+def wanted_acls(settings: MirrorSettings, rows: list[Row], skip: Skip) -> set[Acl]:
+    """The entries that the copies must have, from those of the source."""
+    found = set()
+    for row in filter(rules(settings.acls_include), rows):
+        try:
+            found.add(_of_copies(acl_of(row), settings))
+        except ValueError as problem:
+            skip("acl", f"{row['principal']} on {row['resource']} {row['name']}", str(problem))
+    return found
+
+
+def rules(text: str) -> Callable[[Row], bool]:
+    """Whether an entry matches one of the rules `type;name;operation;permission;principal;host`, joined by `||`.
+
+    Each part is a regular expression. Parts that are missing match everything."""
+    matchers = [[name_matcher(part or ".*") for part in rule.strip().split(";")] for rule in text.split("||")]
+    return lambda row: any(
+        all(matches(row[part]) for part, matches in zip(PARTS, rule, strict=False)) for rule in matchers
+    )
+
+
+def acl_of(row: Row) -> Acl:
+    """Convert a described entry to an `Acl`. Raises ValueError if this cluster cannot have the entry.
+
+    Kafka before 4.4 accepts every host, also 10.0.0.0/99. Such an entry has no effect there."""
+    if (problem := host_problem(row["host"])) is not None:
+        raise ValueError(problem)
+    try:
+        return Acl(
+            Resource[_constant(row["resource"])],
+            PatternType[_constant(row["pattern"])],
+            row["name"],
+            row["principal"],
+            row["host"],
+            Operation[_constant(row["operation"])],
+            AclEffect[_constant(row["permission"])],
+        )
+    except KeyError:  # it has a number without a name here
+        raise ValueError("this release does not know it") from None
+
+
+def _of_copies(acl: Acl, settings: MirrorSettings) -> Acl:
+    """The same permission for the copies of its topics."""
+    if acl.resource is not Resource.TOPIC or not settings.mirror_topic_prefix:
+        return acl
+    if acl.pattern is PatternType.LITERAL and acl.name == EVERY_NAME:
+        return msgspec.structs.replace(acl, pattern=PatternType.PREFIXED, name=settings.mirror_topic_prefix)
+    return msgspec.structs.replace(acl, name=settings.copy_name(acl.name))
+
+
+def row_of(acl: Acl, settings: MirrorSettings) -> Row:
+    """What `rules` compare: the entry as the source would have it."""
+    return {
+        "resource": word_of(acl.resource),
+        "name": settings.source_name(acl.name) if acl.resource is Resource.TOPIC else acl.name,
+        "operation": word_of(acl.operation),
+        "permission": word_of(acl.effect),
+        "principal": acl.principal,
+        "host": acl.host,
+    }
+
+
+def _constant(word: str) -> str:
+    return word.upper().replace("-", "_")

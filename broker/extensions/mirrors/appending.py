@@ -1,0 +1,193 @@
+"""Appends what the threads of a mirror deliver, so that other clients wait as little as possible.
+
+Batches are appended in pieces, and other clients are served in between. A few times a second, the segments are synced
+on threads, while more deliveries collect. Only afterwards does the journal get its short entries. So no commit of
+another client contains a large sync, and few of them wait for a commit of the mirror. While the mirror keeps up, the
+records reach the disk in small steps (stepwise_sync.py).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from typing import Protocol
+
+from millstream.broker.event_loop.background import Drainer, in_worker
+from millstream.broker.extensions.mirrors import stepwise_sync
+from millstream.broker.extensions.mirrors.batches import PIECE_BYTES_MAX
+from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
+from millstream.broker.extensions.mirrors.source_reader import (
+    Compared,
+    Delivery,
+    Differs,
+    Ended,
+    Fetched,
+    Position,
+    Refused,
+    SourceReader,
+)
+from millstream.broker.partition import MirroredRecords, PartitionTable
+from millstream.protocol.errors import KafkaError
+from millstream.wal import StorageError
+
+# Appended records wait for a common sync: at most so long, so many bytes, and so many partitions. Each one ends with a
+# commit of the journal, for which other clients wait.
+SYNC_INTERVAL_S = 0.2
+SYNC_BYTES_MAX = 16 * 1024 * 1024
+SYNC_COPIES_MAX = 200
+# The part of the interval that the steps of a sync may take. Nothing is appended meanwhile.
+STEPS_S_MAX = 0.15
+# After so many answers, other clients are served. Each partition has its own, also if there are no new records.
+DELIVERIES_MAX = 200
+# The pause between two pieces while a write of a client is under way.
+CLIENTS_FIRST_S = 0.002
+# After a sync, the disk belongs to other clients for as long as it took, at most.
+PAUSE_S_MAX = 0.1
+
+
+class Follower(Protocol):
+    """Decides what happens next to a copy. `Link` implements it."""
+
+    def reads_from(self, position: Position) -> CopiedPartition | None:
+        """The copy that is fetched from there. None if it is not fetched any more, or from elsewhere."""
+        ...
+
+    def begins_after_gap(self, copy: CopiedPartition, fetched: Fetched) -> bool:
+        """Whether the source lacks what the copy needs next. The answer is then not appended."""
+        ...
+
+    def appended(self, copy: CopiedPartition) -> None: ...
+
+    def failed(self, copy: CopiedPartition, problem: str) -> None: ...
+
+    async def ended(self, reader: SourceReader, delivery: Refused | Compared | Differs | Ended) -> None:
+        """A reader has stopped fetching one partition, or all of them."""
+        ...
+
+
+class Appender:
+    """Appends and syncs what the readers deliver. Owns the queue of deliveries. `SourceReader` limits their size."""
+
+    def __init__(self, name: str, partitions: PartitionTable, follower: Follower) -> None:
+        self._partitions = partitions
+        self._follower = follower
+        self._loop = asyncio.get_running_loop()
+        self._deliveries: deque[tuple[SourceReader, Delivery]] = deque()
+        self._appending = Drainer(f"mirror-{name}-append", self._append_all, loop=self._loop)
+        # What is appended, but not synced yet, and the readers that must know when it is durable.
+        self._unsynced: dict[CopiedPartition, None] = {}
+        self._unsynced_bytes = 0
+        self._stored: list[Callable[[], None]] = []
+        self._sync_at_s = 0.0
+        self._bytes_since_pause = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_stopped = False
+
+    def deliver(self, reader: SourceReader, delivery: Delivery) -> None:
+        """Called by the threads."""
+        with suppress(RuntimeError):  # the event loop has ended
+            self._loop.call_soon_threadsafe(self._delivered, reader, delivery)
+
+    async def stop(self) -> None:
+        self._is_stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+        await self._appending.cancel()
+
+    def _delivered(self, reader: SourceReader, delivery: Delivery) -> None:
+        self._deliveries.append((reader, delivery))
+        if not self._is_stopped:
+            self._appending.begin()
+
+    async def _append_all(self) -> None:
+        handled = 0
+        while self._deliveries or self._must_sync:
+            if self._must_sync:
+                await self._sync()
+                continue
+            reader, delivery = self._deliveries.popleft()
+            if isinstance(delivery, Fetched):
+                await self._fetched(reader, delivery)
+            else:
+                await self._follower.ended(reader, delivery)
+            handled += 1
+            if handled % DELIVERIES_MAX == 0:
+                await asyncio.sleep(0)
+        if self._stored and self._timer is None and not self._is_stopped:
+            self._timer = self._loop.call_at(self._sync_at_s, self._interval_is_over)
+
+    def _interval_is_over(self) -> None:
+        self._timer = None
+        self._appending.begin()
+
+    async def _fetched(self, reader: SourceReader, fetched: Fetched) -> None:
+        if fetched.size_bytes:
+            self._stored.append(partial(reader.stored, fetched.size_bytes))
+        copy = self._follower.reads_from(fetched.position)
+        if copy is not None and copy.is_current and not self._follower.begins_after_gap(copy, fetched):
+            if fetched.size_bytes:
+                self._unsynced[copy] = None
+                self._unsynced_bytes += fetched.size_bytes
+            await self._append(copy, fetched)
+
+    async def _append(self, copy: CopiedPartition, fetched: Fetched) -> None:
+        try:
+            for _, piece in fetched.pieces:
+                copy.append(piece)
+                await self._serve_clients(len(piece))
+                if copy.position is not fetched.position or not copy.is_current:
+                    return
+            copy.answered(fetched)
+        except (KafkaError, StorageError) as error:
+            self._follower.failed(copy, str(error))
+        else:
+            self._follower.appended(copy)
+
+    async def _serve_clients(self, appended_bytes: int) -> None:
+        """Let the event loop serve other clients.
+
+        A write of a client needs several iterations of the event loop. Do not put a large piece into each."""
+        await asyncio.sleep(0)
+        self._bytes_since_pause += appended_bytes
+        if self._bytes_since_pause >= PIECE_BYTES_MAX // 2 and self._partitions.commit_waiter_count:
+            self._bytes_since_pause = 0
+            await asyncio.sleep(CLIENTS_FIRST_S)
+
+    @property
+    def _is_full(self) -> bool:
+        return self._unsynced_bytes >= SYNC_BYTES_MAX or len(self._unsynced) >= SYNC_COPIES_MAX
+
+    @property
+    def _must_sync(self) -> bool:
+        return bool(self._stored) and (self._is_full or self._loop.time() >= self._sync_at_s)
+
+    async def _sync(self) -> None:
+        """Sync what was appended, and let the journal have it."""
+        copies, stored, has_time = list(self._unsynced), self._stored, not self._is_full
+        self._unsynced, self._unsynced_bytes, self._stored = {}, 0, []
+        steps_s = 0.0
+        try:
+            large = [copy.records for copy in copies if copy.records.needs_sync]
+            if large:
+                if has_time and stepwise_sync.IS_SUPPORTED:
+                    steps_s = await self._sync_in_steps(large)
+                began_s = time.monotonic()
+                await asyncio.gather(*(records.sync() for records in large))
+                await asyncio.sleep(min(time.monotonic() - began_s, PAUSE_S_MAX))
+        finally:
+            for copy in copies:
+                copy.journal()
+        for each in stored:
+            self._partitions.when_durable(each)
+        self._sync_at_s = self._loop.time() + SYNC_INTERVAL_S - steps_s
+
+    async def _sync_in_steps(self, large: list[MirroredRecords]) -> float:
+        """Write large appends to the disk in small steps. Returns how much of the interval it took."""
+        began_s = self._loop.time()
+        ranges = [found for records in large if (found := records.unsynced_range()) is not None]
+        await in_worker(stepwise_sync.sync_in_steps, ranges, STEPS_S_MAX)
+        return min(self._loop.time() - began_s, STEPS_S_MAX)

@@ -1,0 +1,80 @@
+"""The copies of a mirror that need attention.
+
+A mirror can have ten thousand copies. So only those are examined that something has happened to, a few in each
+event-loop iteration.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from heapq import heappop, heappush
+from itertools import count, islice
+
+from millstream.broker.event_loop.background import Drainer
+from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
+
+COPIES_PER_STEP = 50
+
+
+async def in_steps(copies: Iterable[CopiedPartition]) -> AsyncIterator[CopiedPartition]:
+    """Iterate over copies. Other clients are served after every COPIES_PER_STEP copies."""
+    for number, copy in enumerate(copies, 1):
+        yield copy
+        if number % COPIES_PER_STEP == 0:
+            await asyncio.sleep(0)
+
+
+class Attention:
+    """A queue of copies to examine. `examine` finds out what a copy needs, and begins it."""
+
+    def __init__(self, name: str, examine: Callable[[CopiedPartition], None]) -> None:
+        self._examine = examine
+        self._loop = asyncio.get_running_loop()
+        self._waiting: dict[CopiedPartition, None] = {}
+        self._examining = Drainer(f"mirror-{name}-examine", self._examine_all, loop=self._loop)
+        # When copies are examined again, the earliest first. The number keeps copies from being compared.
+        self._later: list[tuple[float, int, CopiedPartition]] = []
+        self._numbers = count()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_stopped = False
+
+    def need(self, copies: Iterable[CopiedPartition]) -> None:
+        """Examine these copies soon, because something has happened to them."""
+        self._waiting.update(dict.fromkeys(copies))
+        if self._waiting and not self._is_stopped:
+            self._examining.begin()
+
+    def need_at(self, copy: CopiedPartition, at_s: float) -> None:
+        """Examine this copy again later. `at_s` is a time of the monotonic clock."""
+        heappush(self._later, (at_s, next(self._numbers), copy))
+        if self._later[0][2] is copy:
+            self._set_timer()
+
+    async def stop(self) -> None:
+        self._is_stopped = True
+        if self._timer is not None:
+            self._timer.cancel()
+        await self._examining.cancel()
+
+    async def _examine_all(self) -> None:
+        while self._waiting:
+            for copy in list(islice(self._waiting, COPIES_PER_STEP)):
+                del self._waiting[copy]
+                self._examine(copy)
+            await asyncio.sleep(0)
+
+    def _set_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if self._later and not self._is_stopped:
+            self._timer = self._loop.call_later(max(0.0, self._later[0][0] - time.monotonic()), self._time_is_over)
+
+    def _time_is_over(self) -> None:
+        now_s, due = time.monotonic(), []
+        while self._later and self._later[0][0] <= now_s:
+            due.append(heappop(self._later)[2])
+        self.need(due)
+        self._set_timer()

@@ -1,0 +1,112 @@
+"""Lets a node read both sides of a mirror, so that it does not have to believe its own counters.
+
+`sync` and `promote` use the cheap part of `verify.py`. Settings and groups are compared while they are copied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Mapping
+from contextlib import closing
+from typing import TypeVar
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.mirrors import Skipped
+from millstream.broker.extensions.mirrors.late_records import LateRecords
+from millstream.broker.extensions.mirrors.link import require_same_cluster
+from millstream.broker.extensions.mirrors.origins import sent_to
+from millstream.broker.extensions.mirrors.run import MirrorRun
+from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
+from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
+from millstream.broker.extensions.mirrors.sync import on_both
+from millstream.broker.extensions.mirrors.verify import Report, Verifier
+from millstream.broker.metadata import MetadataImage, Mirror, MirrorState
+from millstream.broker.services import Services
+from millstream.broker.services.own_client import own_client
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+
+T = TypeVar("T")
+
+# How long one command appends late records. The client repeats it.
+APPENDING_S_MAX = 60.0
+
+
+class Checks:
+    """Compares both sides of one mirror.
+
+    Each call has connections of its own. All raise KafkaError with a sentence for the user."""
+
+    def __init__(self, mirror: Mirror, settings: MirrorSettings, services: Services) -> None:
+        self._mirror, self._settings, self._services = mirror, settings, services
+
+    async def spot_check(self, topics: Collection[str]) -> Report:
+        """Compare the first and the last records of these topics. `topics` are names in this cluster."""
+        settings = self._settings
+
+        def check(other: Client, own: Client) -> Report:
+            if settings.mirror_direction == "out":
+                verifier = Verifier(self._mirror.name, settings, topics, {}, own, other)
+            else:
+                verifier = Verifier(self._mirror.name, settings, set(map(settings.source_name, topics)), {}, other, own)
+            verifier.spot_check()
+            return verifier.report
+
+        return await self._on_both(check) if topics else Report()
+
+    async def late_records(
+        self, matches: Callable[[str], bool], timeout_s: float | None = None
+    ) -> tuple[list[Skipped], list[Skipped]]:
+        """The partitions of promoted copies with late records, and what could not be checked."""
+        ends = promoted(self._services.metadata.image, self._mirror.name, matches)
+
+        def find(source: Client, own: Client) -> tuple[list[Skipped], list[Skipped]]:
+            late = LateRecords(self._settings, ends, source, own)
+            return late.find(is_quick=True), late.doubts
+
+        try:
+            async with asyncio.timeout(timeout_s):
+                return await self._on_both(find) if ends else ([], [])
+        except TimeoutError:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, "the source does not answer in time") from None
+
+    async def append_late_records(self, matches: Callable[[str], bool]) -> tuple[int, list[str], bool]:
+        """Append late records to the promoted copies that match. The result is that of `LateRecords.append`."""
+        name = self._mirror.name
+        ends = promoted(self._services.metadata.image, name, matches)
+        if not ends:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, f"no matching copy of {name} is promoted, so no record is late")
+        return await self._on_both(lambda *both: LateRecords(self._settings, ends, *both).append(name, APPENDING_S_MAX))
+
+    def is_sent_back(self, matches: Callable[[str], bool]) -> bool:
+        """Whether a mirror of this cluster writes to the source of one of these promoted copies."""
+        image = self._services.metadata.image
+        sent = sent_to(image, self._mirror.source_cluster_id)
+        return any(self._settings.source_name(name) in sent for name, _ in promoted(image, self._mirror.name, matches))
+
+    async def _on_both(self, work: Callable[[Client, Client], T]) -> T:
+        def call(other: Client) -> T:
+            require_same_cluster(self._mirror, read_metadata(other, self._settings, []))
+            with closing(own_client(self._services, CLIENT_ID)) as own:
+                return work(other, own)
+
+        return await ask_once(self._mirror.name, self._settings, call)
+
+
+async def sync_late_records(run: MirrorRun) -> None:
+    """Report late records, without appending them.
+
+    Topics that a mirror sends back are left out: all that it sends would be read each time."""
+    sent = sent_to(run.image, run.mirror.source_cluster_id)
+    if ends := promoted(run.image, run.mirror.name, lambda name: run.settings.source_name(name) not in sent):
+        run.skipped += await on_both(run, lambda *both: LateRecords(run.settings, ends, *both).find(is_quick=True))
+
+
+def promoted(image: MetadataImage, mirror: str, matches: Callable[[str], bool]) -> Mapping[TopicPartition, int]:
+    """Where the copies ended that are ordinary topics now. A partition that was added later ended at 0."""
+    return {
+        (topic.name, index): max(0, copy.partition(index).end_offset)
+        for copy in image.mirror_topics.values()
+        if copy.mirror == mirror and copy.state == MirrorState.STOPPED
+        if (topic := image.topics_by_id.get(copy.topic_id)) is not None and matches(topic.name)
+        for index in range(len(topic.partitions))
+    }

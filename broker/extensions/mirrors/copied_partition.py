@@ -1,0 +1,294 @@
+"""The copy of one partition of the source, on the node that leads it here. Each leader epoch has a new object.
+
+The leader appends the source's batches as a follower would: unchanged, with their offsets and leader epochs. Its own
+followers fetch them from it as usual. So all replicas have the source's history, and can be compared with it by leader
+epoch. The partition's leader epoch in this cluster is higher than that of the source, but no record has it until the
+copy stops.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from dataclasses import dataclass, field
+
+import msgspec
+
+from millstream.broker.extensions.mirrors.source_reader import Fetched, Position, SourceReader
+from millstream.broker.log import AppendOrigin, Truncation, journal_entries
+from millstream.broker.metadata import MirrorEvent, MirrorEventKind, MirrorPartition
+from millstream.broker.metadata.mirrors import EVENTS_MAX
+from millstream.broker.partition import MirroredRecords, Partition, PartitionTable, restart_at
+from millstream.broker.partition.truncation import truncation_offset
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import (
+    ControlType,
+    Record,
+    build_batch,
+    end_transaction_marker,
+    read_batch_header,
+)
+from millstream.wal import StorageError
+
+logger = logging.getLogger(__name__)
+
+# The key of the control record that ends the producers of the source: version 0, and its type.
+_RESET_KEY = bytes(2) + int(ControlType.MIRROR_PID_RESET).to_bytes(2)
+COMMIT_TIMEOUT_MS = 30_000
+
+
+@dataclass(slots=True)
+class Progress:
+    """What the status shows. Times are those of the monotonic clock."""
+
+    # The end of the source when it last answered. -1 before.
+    source_end: int = -1
+    # When the source last answered.
+    answered_s: float | None = None
+    # The copy had everything that the source had at this time.
+    complete_s: float | None = None
+    bytes_copied: int = 0
+    # When the copy last got records, had all of them, or did not have to copy.
+    advanced_s: float = field(default_factory=lambda: time.monotonic())
+
+
+class CopiedPartition:
+    def __init__(self, partition: Partition, leader_epoch: int, partitions: PartitionTable) -> None:
+        self.partition = partition
+        self.leader_epoch = leader_epoch
+        self._partitions = partitions
+        self.progress = Progress()
+        # From where it is fetched, and the thread that does it. None while nothing is fetched.
+        self.position: Position | None = None
+        self.reader: SourceReader | None = None
+        self.problem = ""
+        self.failures = 0
+        # The last leader epoch that the source has refused, although its metadata have it.
+        self.refused_epoch: int | None = None
+        self.retry_at_s = 0.0
+        # False while its state does not ask for records, such as during a pause.
+        self.is_wanted = True
+        # The copy is becoming an ordinary partition. `failures` and `retry_at_s` are now about that, not the source.
+        self.is_stopping = False
+        # The work that runs for this partition, such as a report to the controller. One at a time.
+        self.task: asyncio.Task[None] | None = None
+        # What the controller does not know yet: the kind of event, its first offset and its end.
+        self.events: list[tuple[MirrorEventKind, int, int]] = []
+        # Whether the source has confirmed that both histories are equal up to this position.
+        self.has_compared = False
+        self.records = MirroredRecords(partition, partitions)
+        # The end of the source in an earlier answer, and when that came. None when the copy has reached this end.
+        self._awaited: tuple[int, float] | None = None
+
+    def __repr__(self) -> str:
+        return repr(self.partition)
+
+    @property
+    def key(self) -> tuple[bytes, int]:
+        return self.partition.topic_id, self.partition.index
+
+    @property
+    def is_current(self) -> bool:
+        """Whether this node still leads the partition in this epoch, and it is still a copy."""
+        role = self.partition.leading
+        return role is not None and role.leader_epoch == self.leader_epoch and bool(self.partition.mirror)
+
+    @property
+    def is_aligned(self) -> bool:
+        """Whether this copy and all its in-sync replicas have the source's history.
+
+        A replica that has not fetched yet can still have what was cut off here. If it led now, that would be a new
+        difference."""
+        role = self.partition.leading
+        return self.has_compared and role is not None and role.all_in_sync_have_fetched
+
+    @property
+    def end_offset(self) -> int:
+        return self.partition.log.log_end_offset
+
+    @property
+    def durable_end_offset(self) -> int:
+        """The copy keeps everything before it, also if this node loses its power. Users see only this end."""
+        return min(self.partition.durable_end_offset, self.end_offset)
+
+    @property
+    def is_empty(self) -> bool:
+        return self.partition.log.log_start_offset == self.end_offset
+
+    @property
+    def copied_epoch(self) -> int:
+        """The source's leader epoch of the last record. -1 for an empty copy."""
+        return self.partition.log.leader_epochs.epoch_of(self.end_offset - 1)
+
+    def _drop_own_epoch(self) -> None:
+        """Remove this leader's epoch from the log's leader epochs.
+
+        Each new leader notes that its epoch begins at the end of the log. But no record of a copy has that epoch."""
+        log = self.partition.log
+        log.leader_epochs.truncate_from_end(log.log_end_offset)
+
+    # --- records --------------------------------------------------------------------------------------------------
+
+    def append(self, records: memoryview) -> None:
+        """Append whole batches of the source. They become durable after `journal`.
+
+        Raises KafkaError or StorageError."""
+        role = self.partition.leading
+        if role is not None and role.under_min_isr:
+            raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, "fewer replicas are in sync than min.insync.replicas")
+        self._drop_own_epoch()
+        self.records.append(records)
+        self.progress.bytes_copied += len(records)
+
+    def journal(self) -> None:
+        """Let the journal have what was appended, at the end of this event-loop iteration."""
+        self.records.journal()
+
+    def _write_out(self) -> None:
+        self.journal()
+        self._partitions.write_out()
+
+    def answered(self, fetched: Fetched) -> None:
+        """Update the progress after the batches of this answer were appended."""
+        self.problem, self.failures, self.has_compared = "", 0, True
+        self.progress.source_end, self.progress.answered_s = fetched.high_watermark, fetched.answered_s
+        if fetched.pieces or self.end_offset >= fetched.high_watermark:
+            self.progress.advanced_s = time.monotonic()
+        if self._awaited is None:
+            self._awaited = (fetched.high_watermark, fetched.answered_s)
+        if self.end_offset >= self._awaited[0]:
+            self.progress.complete_s = self._awaited[1]
+            self._awaited = None
+            if self.end_offset >= fetched.high_watermark:
+                self.progress.complete_s = fetched.answered_s
+        # Records that the source deleted are deleted here, too, and no others.
+        if fetched.log_start_offset > self.partition.log.log_start_offset:
+            self.partition.delete_below(min(fetched.log_start_offset, self.partition.high_watermark))
+
+    @property
+    def _away_s(self) -> float:
+        """For how long the copy has not kept up with the source."""
+        if self.progress.complete_s is not None:
+            return time.monotonic() - self.progress.complete_s
+        log = self.partition.log
+        return time.time() - log.active.disk.modified_ms(log.active.log_path) / 1000 if log.log_end_offset else 0.0
+
+    def was_away(self, seconds: float) -> bool:
+        """Whether the source has not answered for so long, or not since this node started."""
+        answered_s = self.progress.answered_s
+        return answered_s is None or time.monotonic() - answered_s > seconds
+
+    def may_miss_tombstones(self, fetched: Fetched) -> bool:
+        """Whether the source may have removed tombstones before this answer. Then keys that were deleted there live on
+        here. It keeps each tombstone of a compacted topic for `delete.retention.ms`.
+
+        Only the first answer counts: the next ones belong to the same absence until the copy has caught up."""
+        config = self.partition.log.config
+        is_behind = self._awaited is None and 0 < self.end_offset < fetched.high_watermark
+        return config.compact and is_behind and self._away_s > config.delete_retention_ms / 1000
+
+    def last_checksum(self) -> int | None:
+        """The checksum of the last batch.
+
+        None if there is none, or if compaction may have changed it on either side."""
+        return None if self.partition.log.config.compact or self.is_empty else read_batch_header(self.last_batch()).crc
+
+    def last_batch(self) -> bytes:
+        """The last batch of the copy. Empty if there is none. Raises StorageError."""
+        if self.is_empty:
+            return b""
+        self._write_out()
+        return bytes(self.partition.log.read(self.end_offset - 1, max_bytes=1, max_offset=self.end_offset).records)
+
+    # --- truncations: they end the leadership, and this node leads again when they are durable --------------------
+
+    def restart(self, offset: int) -> None:
+        """Drop all records, which the source has deleted as well, and continue at `offset`. Raises StorageError."""
+        self._write_out()
+        self.partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        restart_at(self.partition, offset)
+
+    def cut_offset(self, source_epoch: int, source_end_offset: int) -> int:
+        """From where on the copy differs from the source, in which `source_epoch` ended at `source_end_offset`.
+
+        `source_epoch` is -1 if the source does not know the copy's last epoch. All of that epoch is then cut off, and
+        the next comparison is about the one before it."""
+        self._drop_own_epoch()
+        log = self.partition.log
+        if source_epoch < 0:
+            return log.truncation_offset(log.leader_epochs.entries[-1][1])
+        return log.truncation_offset(truncation_offset(log, source_epoch, source_end_offset))
+
+    def cut(self, offset: int) -> None:
+        """Drop the records from `offset` on, which the source does not have. Raises StorageError."""
+        self._write_out()
+        partition, log = self.partition, self.partition.log
+        partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        logger.warning("%s: deleting the records from offset %d on, which the source of the mirror lacks", self, offset)
+        payload = journal_entries.encode_truncate(log.topic_id, log.partition, offset)
+        partition.truncate(journal_entries.TRUNCATE, payload, Truncation(log, offset))
+
+    # --- the end of a copy ----------------------------------------------------------------------------------------
+
+    async def committed(self) -> None:
+        """Return when all in-sync replicas have the whole copy. Raises KafkaError."""
+        done: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
+
+        def end(code: ErrorCode) -> None:
+            if not done.done():
+                done.set_result(code)
+
+        self._write_out()
+        self.partition.when_committed(self.end_offset, end, timeout_ms=COMMIT_TIMEOUT_MS)
+        if code := await done:
+            raise KafkaError(code, "the in-sync replicas do not have all records")
+
+    async def end_transactions(self, now_ms: int) -> None:
+        """Abort what the source left open, and forget its producers. Both are records, so all replicas do the same.
+
+        Without the first, consumers with read_committed would wait for ever. Without the second, a producer of this
+        cluster could have the id of one of the source."""
+        log = self.partition.log
+        for producer in list(log.producers()):
+            if producer.current_transaction_first_offset >= 0:
+                marker = end_transaction_marker(
+                    ControlType.ABORT,
+                    producer_id=producer.producer_id,
+                    producer_epoch=producer.producer_epoch,
+                    coordinator_epoch=max(producer.coordinator_epoch, 0),
+                    timestamp_ms=now_ms,
+                )
+                self.partition.append(marker, now_ms=now_ms, origin=AppendOrigin.COORDINATOR)
+        reset = build_batch(
+            [Record(self.end_offset, now_ms, _RESET_KEY, bytes(2))],
+            base_offset=self.end_offset,
+            partition_leader_epoch=self.leader_epoch,
+            producer_id=0,
+            producer_epoch=0,
+            control=True,
+        )
+        try:
+            self.partition.append_as_follower(memoryview(reset))
+        except StorageError as error:
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error
+        await self.committed()
+
+
+def with_event(
+    status: MirrorPartition, kind: MirrorEventKind, offset: int, end_offset: int, now_ms: int
+) -> MirrorPartition:
+    """The status with one more event. Offsets that the last event of this kind has are not listed again.
+
+    But other records can be cut off at the same offsets later. Only a repeated report of the same cut is omitted."""
+    known = [event for event in status.events if event.kind == kind]
+    is_known = bool(known) and known[-1].offset <= offset
+    if kind is MirrorEventKind.CUT:
+        is_known = bool(known) and (known[-1].offset, known[-1].end_offset) == (offset, end_offset)
+    if is_known:
+        offset = max(offset, known[-1].end_offset)
+    if offset >= end_offset:
+        return status
+    events = (*status.events, MirrorEvent(kind, now_ms, offset, end_offset))[-EVENTS_MAX:]
+    lost = status.lost_records + (end_offset - offset if kind is MirrorEventKind.EXPIRED else 0)
+    return msgspec.structs.replace(status, events=events, lost_records=lost)

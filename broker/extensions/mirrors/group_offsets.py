@@ -1,0 +1,144 @@
+"""Copies the committed offsets of groups from one cluster to another, and where share groups begin.
+
+A group that has members at the copy keeps its own offsets, and so does one that has read further there. But
+an offset after records that were cut off is set back: otherwise the group would skip those that replaced them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.group_members import SHARE_PROTOCOL
+from millstream.broker.client.groups import list_groups
+from millstream.broker.client.offsets import LATEST, CommittedOffset, commit_each, committed_in_full, list_offsets
+from millstream.broker.client.share_groups import SharePosition, set_start_offsets, share_offsets, share_positions
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+
+HAS_MEMBERS = (
+    ErrorCode.UNKNOWN_MEMBER_ID,
+    ErrorCode.ILLEGAL_GENERATION,
+    ErrorCode.STALE_MEMBER_EPOCH,
+    ErrorCode.NON_EMPTY_GROUP,
+)
+FINISHED_JOBS = "finished jobs"
+KEEPS_OWN = "it has members at the copy, so it keeps its offsets"
+
+
+def why_repeated(position: SharePosition) -> str:
+    if position.finished is None:
+        return f"the source does not say whether the group has finished records after offset {position.start}"
+    return (
+        f"the group has finished {position.finished} records after offset {position.start}, and the source does not "
+        "say which. The copy delivers them again. To avoid that, let the workers finish all jobs before the move"
+    )
+
+
+def _never(partition: TopicPartition, offset: int) -> bool:
+    return False
+
+
+def _same(partition: TopicPartition, offset: int) -> int | None:
+    return offset
+
+
+@dataclass(slots=True)
+class GroupCopier:
+    """Copies the offsets of groups from one cluster to another, for these topics. Their copies can have a prefix.
+
+    `translate` gives the offset of a record at the target, or None if the partition is not copied yet. `was_cut` gets
+    the partition at the target."""
+
+    settings: MirrorSettings
+    skip: Callable[[str, str, str], None]
+    topics: set[str]
+    translate: Callable[[TopicPartition, int], int | None] = _same
+    was_cut: Callable[[TopicPartition, int], bool] = _never
+    # The ends of the partitions at the target. None: it has no leader, and nobody waits for one.
+    _ends: dict[TopicPartition, int | None] = field(default_factory=dict)
+
+    def copy_groups(self, source: Client, target: Client) -> None:
+        self._copy_each(self._copy_group, source, target, is_share=False)
+
+    def copy_share_groups(self, source: Client, target: Client) -> None:
+        self._copy_each(self._copy_share_group, source, target, is_share=True)
+
+    def _copy_each(
+        self, copy: Callable[[str, Client, Client], None], source: Client, target: Client, *, is_share: bool
+    ) -> None:
+        for group in list_groups(source):
+            # Older clusters do not report the type, and have no share groups.
+            if self.settings.copies_group(group.group_id) and (group.group_type.lower() == SHARE_PROTOCOL) == is_share:
+                try:
+                    copy(group.group_id, source, target)
+                except KafkaError as error:
+                    self.skip("group", group.group_id, KEEPS_OWN if error.code in HAS_MEMBERS else str(error))
+
+    def _copy_group(self, group: str, source: Client, target: Client) -> None:
+        found = committed_in_full(source, group).items()
+        offsets = {self._copy_of(one): committed for one, committed in found if one[0] in self.topics}
+        if not offsets:
+            return
+        known = {one: each.offset for one, each in committed_in_full(target, group).items()}
+        wanted = {one: committed.offset for one, committed in offsets.items()}
+        changes = {}
+        for one, offset in self._forward(group, wanted, known, target).items():
+            committed = offsets[one]
+            # The epoch belongs to the record before the offset.
+            epoch = committed.leader_epoch if offset == committed.offset and self.translate is _same else -1
+            changes[one] = CommittedOffset(offset, epoch, committed.metadata)
+        if changes:
+            commit_each(target, group, changes)
+
+    def _copy_share_group(self, group: str, source: Client, target: Client) -> None:
+        offsets = {}
+        for one, position in share_positions(source, group, self.topics).items():
+            offsets[self._copy_of(one)] = position.start
+            if position.finished != 0:
+                self.skip(FINISHED_JOBS, "of {} in {}-{}".format(group, *one), why_repeated(position))
+        if not offsets:
+            return
+        try:
+            known = {one: each.start for one, each in share_offsets(target, group).items() if each.start is not None}
+        except KafkaError as error:
+            if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+                raise
+            known = {}
+        if changes := self._forward(group, offsets, known, target):
+            set_start_offsets(target, group, changes)
+
+    def _copy_of(self, partition: TopicPartition) -> TopicPartition:
+        return self.settings.copy_name(partition[0]), partition[1]
+
+    def _forward(
+        self, group: str, offsets: Mapping[TopicPartition, int], known: Mapping[TopicPartition, int], target: Client
+    ) -> dict[TopicPartition, int]:
+        """The offsets that move the group forward, but not beyond the end of what is copied. For partitions of the
+        target."""
+        if new := [one for one in offsets if one not in self._ends]:
+            led = target.with_leader(new)
+            ends = list_offsets(target, set(led).difference(target.unreachable(led)), LATEST)
+            self._ends.update((one, ends[one].offset if one in ends else None) for one in new)
+        changes = {}
+        for one, offset in offsets.items():
+            translated = self.translate((self.settings.source_name(one[0]), one[1]), offset)
+            if translated is None:
+                continue
+            end, here = self._ends[one], known.get(one, -1)
+            if here > translated and self.was_cut(one, here):
+                here = -1
+            name = "{} in {}-{}".format(group, *one)
+            if end is None:
+                self.skip("offset", name, "the partition has no leader at the copy. It is copied later")
+                continue
+            if here > translated:
+                self.skip("offset", name, f"it has read up to {here} at the copy, and up to {translated} at the source")
+            elif translated > end:
+                self.skip(
+                    "offset", name, f"it is {translated}, and records are only copied up to {end}. It is copied later"
+                )
+            if min(translated, end) > here:
+                changes[one] = min(translated, end)
+        return changes

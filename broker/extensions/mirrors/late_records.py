@@ -1,0 +1,239 @@
+"""Records that the source got after its copy was promoted: finds them, and appends them to the copy.
+
+A record is late if it is committed at the source, and
+
+- it comes after the end of what was copied, or
+- its transaction was open at the promotion, so that the copy has aborted it.
+
+Records that a mirror of this cluster sends back to the source are not late. Neither are those that were appended
+already: PROGRESS_TOPIC says up to where, and is written in the same transactions as the records.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator, Mapping
+from functools import cached_property, partial
+from typing import NamedTuple
+
+import msgspec
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log
+from millstream.broker.client.configs import describe_topics_configs
+from millstream.broker.client.consumer import Progress, consume, fetch_batch, fetch_once
+from millstream.broker.client.errors import check
+from millstream.broker.client.mirrors import LATE, TABLE_TOPIC, Skipped
+from millstream.broker.client.offsets import end_offsets, first_offsets
+from millstream.broker.client.transactional_producer import TransactionalProducer, encode_records
+from millstream.broker.extensions.mirrors.outgoing_offsets import Key
+from millstream.broker.extensions.mirrors.outgoing_records import batches_of
+from millstream.broker.extensions.mirrors.outgoing_topics import BATCH_LIMIT, partition_counts, prepare_topic
+from millstream.broker.extensions.mirrors.remarks import name_first
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.metadata_log import uuid_text
+from millstream.protocol import ErrorCode, TopicPartition
+from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.records import BatchHeader, Record
+
+PROGRESS_TOPIC = "__mirror_late_records"
+PROGRESS = (PROGRESS_TOPIC, 0)
+# A quick check reads so many answers of each partition.
+QUICK_FETCHES = 2
+_TABLE = re.compile(re.escape(TABLE_TOPIC).replace(r"\{\}", ".+"))
+
+
+class Tail(NamedTuple):
+    """The offsets of a partition of the source that can have late records: from `start` to its last stable offset.
+
+    `aborted`: the first offset of each transaction that the promotion has aborted, by producer id."""
+
+    source: Log
+    copy: TopicPartition
+    start: int
+    end: int
+    promoted_end: int
+    aborted: Mapping[int, int]
+
+
+class LateRecords:
+    """Finds and appends late records.
+
+    `ends` has the offsets at which the promoted copies ended. All methods raise ClientError or KafkaError."""
+
+    def __init__(
+        self, settings: MirrorSettings, ends: Mapping[TopicPartition, int], source: Client, own: Client
+    ) -> None:
+        self._settings, self._ends, self._source, self._own = settings, ends, source, own
+        # What could not be checked.
+        self.doubts: list[Skipped] = []
+
+    def find(self, *, is_quick: bool) -> list[Skipped]:
+        """One remark for each partition that has late records."""
+        found = []
+        for tail in self._tails():
+            count, first, position = 0, -1, tail.start
+            for fetches, (records, position) in enumerate(self._read(tail), 1):  # noqa: B007 - used after the loop
+                first = records[0].offset if records and not count else first
+                count += len(records)
+                if is_quick and fetches >= QUICK_FETCHES:
+                    break
+            if count:
+                amount = f"at least {count}" if position < tail.end else str(count)
+                found.append(
+                    Skipped(LATE, str(tail.source), f"only the source has {amount} records, from offset {first} on")
+                )
+            elif position < tail.end:
+                self._doubt(
+                    tail.source, f"the offsets from {position} on were not read. `millstream mirrors verify` reads all"
+                )
+        return found
+
+    def first_aborted(self, copy: TopicPartition) -> int:
+        """From this offset on, the source can have committed records that the copy has aborted."""
+        return min(self._aborted(copy).values(), default=self._ends[copy])
+
+    def append(self, name: str, seconds_max: float) -> tuple[int, list[str], bool]:
+        """Append late records to their copies. Returns how many, what was refused, and whether time ran out."""
+        until_s = time.monotonic() + seconds_max
+        existing = partition_counts(self._own, [PROGRESS_TOPIC]).get(PROGRESS_TOPIC)
+        prepare_topic(self._own, PROGRESS_TOPIC, 1, existing, {"cleanup.policy": "compact"})
+        # Another run is fenced before the progress is read.
+        producer = TransactionalProducer(self._own, f"millstream-mirror-late-{name}")
+        count, refusals = 0, []
+        for tail in self._tails():
+            for records, position in self._read(tail):
+                written, refusal = self._append(producer, tail, records, position)
+                count += written
+                if refusal:
+                    refusals.append(f"{tail.source}: {refusal}")
+                    break
+                if time.monotonic() > until_s:
+                    return count, refusals, True
+        return count, refusals, False
+
+    def _append(
+        self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int
+    ) -> tuple[int, str]:
+        """Append late records in one transaction. Returns how many it has appended, and why the others were refused."""
+        topic, count, refusal = tail.copy[0], 0, ""
+        limit = describe_topics_configs(self._own, [topic], keys=[BATCH_LIMIT])[topic][BATCH_LIMIT].value
+        for batch in batches_of(records, int(limit or 0)):
+            if refused := producer.write({tail.copy: batch.encode}).refused:
+                position = batch.sources[0][0]
+                refusal = f"the record at offset {position} is refused here: {refused[tail.copy]}"
+                break
+            count += batch.count
+        entry = Record(0, time.time_ns() // 1_000_000, self._key(tail.copy), b"%d" % position)
+        for error in producer.write({PROGRESS: partial(encode_records, [entry])}).refused.values():
+            raise error
+        producer.commit()
+        return count, refusal
+
+    # --- what the source has ----------------------------------------------------------------------------------------
+
+    def _tails(self) -> Iterator[Tail]:
+        settings, source = self._settings, self._source
+        names = sorted({settings.source_name(topic) for topic, _ in self._ends})
+        counts = partition_counts(source, names)
+        if hidden := [name for name in names if name not in counts]:
+            why = "the source has deleted the topic, or the login may not see it any more"
+            self.doubts.append(Skipped(LATE, f"of {name_first(hidden)}", why))
+        partitions = [(name, index) for name, count in counts.items() for index in range(count)]
+        led = source.with_leader(partitions)
+        for one in sorted(set(partitions).difference(led)):
+            self._doubt(Log(source, one), "the partition has no leader at the source")
+        ends, stable = end_offsets(source, led), end_offsets(source, led, read_committed=True)
+        firsts, progress = first_offsets(source, led), self._progress()
+        for one in led:
+            log, copy = Log(source, one), (settings.copy_name(one[0]), one[1])
+            promoted_end = self._ends.get(copy, 0)
+            if ends[one] < promoted_end:
+                self._doubt(log, f"the source ends at offset {ends[one]}, so it has lost records or is another topic")
+            elif stable[one] < ends[one]:
+                self._doubt(log, "a transaction is open at the source. If it commits, the copy lacks its records")
+            if ends[one] <= promoted_end:
+                continue  # each end of a transaction takes an offset
+            if promoted_end and not self._own.with_leader([copy]):
+                self._doubt(log, "the copy has no leader")
+                continue
+            aborted, done = self._aborted(copy), progress.get(self._key(copy), 0)
+            start = max(done, min(aborted.values(), default=promoted_end))
+            if firsts[one] > max(done, promoted_end) and not self._own_producers:
+                self._doubt(log, f"the source has deleted what it got after the promotion, up to offset {firsts[one]}")
+            if max(start, firsts[one]) < stable[one]:
+                yield Tail(log, copy, max(start, firsts[one]), stable[one], promoted_end, aborted)
+
+    def _read(self, tail: Tail) -> Iterator[tuple[list[Record], int]]:
+        """The late records of each answer, and the offset after it."""
+        own_producers, partition = self._own_producers, tail.source.partition
+
+        def is_wanted(header: BatchHeader) -> bool:
+            if header.next_offset > tail.promoted_end:
+                return header.producer_id not in own_producers
+            return header.is_transactional and header.base_offset >= tail.aborted.get(header.producer_id, tail.end)
+
+        progress = Progress({partition: tail.start}, {partition: tail.end}, read_committed=True, is_wanted=is_wanted)
+        while progress.unfinished():
+            records = [record for _, some in fetch_once(self._source, progress, [partition]) for record in some]
+            yield records, min(progress.positions[partition], tail.end)
+
+    @cached_property
+    def _own_producers(self) -> frozenset[int]:
+        """The producer ids with which mirrors of this cluster write at the source, as their tables show."""
+        ids = {uuid_text(topic_id) for topic_id in self._topic_ids.values()}
+        names = [topic.name or "" for topic in self._source.retry(lambda: self._source.metadata(None)).topics]
+        tables = self._source.with_leader((name, 0) for name in names if _TABLE.fullmatch(name))
+        found, producer_id = set(), -1
+
+        def note(header: BatchHeader) -> bool:
+            nonlocal producer_id
+            producer_id = header.producer_id
+            return producer_id not in found
+
+        ends = end_offsets(self._source, tables, read_committed=True)
+        progress = Progress(first_offsets(self._source, tables), ends, read_committed=True, is_wanted=note)
+        for _, records in consume(self._source, progress):
+            if any(msgspec.json.decode(record.key or b"", type=Key).id in ids for record in records):
+                found.add(producer_id)
+        return frozenset(found)
+
+    def _doubt(self, log: Log, why: str) -> None:
+        self.doubts.append(Skipped(LATE, str(log), why))
+
+    # --- what this cluster has --------------------------------------------------------------------------------------
+
+    def _aborted(self, copy: TopicPartition) -> dict[int, int]:
+        """The first offset of each transaction that the promotion has aborted, by producer id.
+
+        The markers of the promotion begin at the end of what was copied."""
+        end = self._ends.get(copy, 0)
+
+        def read() -> PartitionData:
+            data = fetch_batch(self._own, copy, end, read_committed=True)
+            if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:  # they have expired
+                check(data.error_code, None, about="{}-{}".format(*copy))
+            return data
+
+        found = self._own.retry(read).aborted_transactions if end else None
+        return {each.producer_id: each.first_offset for each in found or () if each.first_offset < end}
+
+    @cached_property
+    def _topic_ids(self) -> dict[str, bytes]:
+        return {topic.name or "": topic.topic_id for topic in self._own.retry(lambda: self._own.metadata(None)).topics}
+
+    def _key(self, copy: TopicPartition) -> bytes:
+        """The key of a partition's progress.
+
+        It includes the end offset, because a topic can be a copy again, and be promoted at another offset."""
+        return f"{uuid_text(self._topic_ids.get(copy[0], bytes(16)))} {copy[1]} {self._ends.get(copy, 0)}".encode()
+
+    def _progress(self) -> dict[bytes | None, int]:
+        if PROGRESS_TOPIC not in partition_counts(self._own, [PROGRESS_TOPIC]):
+            return {}
+        # Up to the high watermark: the marker of the last transaction may still be on its way.
+        progress = Progress(
+            first_offsets(self._own, [PROGRESS]), end_offsets(self._own, [PROGRESS]), read_committed=True
+        )
+        return {each.key: int(each.value or 0) for _, records in consume(self._own, progress) for each in records}

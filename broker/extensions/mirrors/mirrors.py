@@ -1,0 +1,212 @@
+"""The mirrors of a node: one `Link` for each, with the partitions that this node leads."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from millstream.broker.cluster import ControllerChannel
+from millstream.broker.config import ConfigError
+from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirror
+from millstream.broker.event_loop.slices import Steps, finish
+from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
+from millstream.broker.extensions.mirrors.link import Link
+from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
+from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
+from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
+from millstream.broker.partition import Partition
+from millstream.broker.services import Services
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.internal import MirrorChangeRequest, MirrorChangeResponse
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.mirrors.outgoing import Outgoing
+
+logger = logging.getLogger(__name__)
+
+CHANGE_VERSION = 0
+CHANGE_TIMEOUT_MS = 30_000
+
+
+class Mirrors:
+    """Created when the metadata have the first mirror, or when somebody creates one."""
+
+    def __init__(
+        self, services: Services, channel: ControllerChannel, wait_applied: Callable[[int], Awaitable[None]]
+    ) -> None:
+        self.services = services
+        self.links: dict[str, Link] = {}
+        self.refreshers: dict[str, Refresher] = {}
+        # Mirrors that copy topics of this cluster to another one, with their settings. This node runs some of them.
+        self.outgoing: dict[str, MirrorSettings] = {}
+        self.senders: dict[str, Outgoing] = {}
+        # Mirrors whose settings cannot be used on this node, and why.
+        self.problems: dict[str, str] = {}
+        self._channel = channel
+        self._wait_applied = wait_applied
+        self._stopping: set[asyncio.Task[None]] = set()
+        self._is_stopped = False
+        self._partitions_changed = asyncio.Event()
+        services.partitions.on_leadership(self._leadership_changed)
+        services.metadata.subscribe(self._metadata_updated)
+        for name in services.metadata.image.mirrors:
+            finish(self._open(name))
+        finish(self._choose_runners(services.metadata.image))
+
+    def known(self, name: str) -> Mirror:
+        """The mirror with this name. Raises KafkaError if there is none."""
+        image = self.services.metadata.image
+        if name not in image.mirrors:
+            raise unknown_mirror(image, name)
+        return image.mirrors[name]
+
+    def link(self, name: str) -> Link:
+        """The link of a mirror. Raises KafkaError if this node cannot use the mirror, or not yet."""
+        if name not in self.links:
+            raise KafkaError(ErrorCode.INVALID_REQUEST, self.problems.get(name, "the mirror is being changed"))
+        return self.links[name]
+
+    async def change(self, change: Change) -> Refusals:
+        """Let the controller decide. Returns what it refused, when the metadata of this node have the rest.
+
+        Raises KafkaError."""
+        request = MirrorChangeRequest(change=msgspec.msgpack.encode(change))
+        answer = await self._channel.send(
+            request, MirrorChangeResponse, version=CHANGE_VERSION, timeout_ms=CHANGE_TIMEOUT_MS
+        )
+        if answer.error_code:
+            raise KafkaError(ErrorCode(answer.error_code), answer.error_message or "the controller refused it")
+        await self._wait_applied(answer.metadata_offset)
+        refusals: Refusals = msgspec.msgpack.decode(answer.refusals, type=dict[str, str])
+        return refusals
+
+    async def wait_until(self, condition: Callable[[], bool], timeout_s: float) -> None:
+        """Returns when the metadata about copied partitions meet the condition, or when the time is up."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                while not condition():
+                    self._partitions_changed.clear()
+                    await self._partitions_changed.wait()
+
+    async def stop(self) -> None:
+        self._is_stopped = True
+        for name in {*self.links, *self.senders}:
+            self._close(name)
+        await asyncio.gather(*self._stopping, return_exceptions=True)
+
+    # --- links ------------------------------------------------------------------------------------------------------
+
+    def _open(self, name: str) -> Steps[None]:
+        """Start a mirror with its present settings."""
+        services = self.services
+        mirror = services.metadata.image.mirrors[name]
+        try:
+            settings = parse_settings(mirror.settings)
+            require_named_token(settings, services.config)
+            if settings.mirror_direction == "out":
+                self.outgoing[name] = settings
+                return
+            link = Link(
+                mirror,
+                node_id=services.node_id,
+                publisher=services.metadata,
+                partitions=services.partitions,
+                clock=services.clock,
+                report=self.change,
+            )
+        except ConfigError as error:
+            self.problems[name] = str(error)
+            logger.error("the mirror %s cannot be used on this node: %s", name, error)
+            return
+        self.links[name] = link
+        for partition in list(services.partitions):
+            if partition.mirror == name:
+                self._lead_or_drop(partition)
+                yield
+
+    def _close(self, name: str) -> None:
+        self.problems.pop(name, None)
+        self.outgoing.pop(name, None)
+        for part in (self.refreshers.pop(name, None), self.senders.pop(name, None), self.links.pop(name, None)):
+            if part is not None:
+                self._stop(part)
+
+    def _stop(self, part: Refresher | Outgoing | Link) -> None:
+        stopping = asyncio.get_running_loop().create_task(part.stop(), name="stop-mirror")
+        self._stopping.add(stopping)
+        stopping.add_done_callback(self._stopping.discard)
+
+    def _leadership_changed(self, partition: Partition, leader_epoch: int | None) -> None:
+        key = (partition.topic_id, partition.index)
+        link = self.links.get(partition.mirror)
+        for other in self.links.values():
+            if other is not link or leader_epoch is None:
+                other.drop(key)
+        if link is not None and leader_epoch is not None:
+            link.lead(CopiedPartition(partition, leader_epoch, self.services.partitions))
+
+    def _lead_or_drop(self, partition: Partition) -> None:
+        self._leadership_changed(partition, partition.leader_epoch if partition.is_leader else None)
+
+    # --- metadata ---------------------------------------------------------------------------------------------------
+
+    def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
+        topics, partitions = delta.changed_mirror_topics, delta.changed_mirror_partitions
+        if self._is_stopped or not (delta.changed_mirrors or topics or partitions or delta.changed_broker_ids):
+            return
+        yield  # the partitions get their roles first
+        for name in delta.changed_mirrors:
+            self._close(name)
+            if name in image.mirrors and not self._is_stopped:
+                yield from self._open(name)
+        table = self.services.partitions
+        for topic in [image.topics_by_id[topic_id] for topic_id in topics if topic_id in image.topics_by_id]:
+            for partition in list(table.of_topic(topic.name).values()):
+                self._copy_changed(partition)
+                yield
+        for topic_id, index in partitions:
+            changed = table.find_by_id(topic_id, index)
+            if changed is not None:
+                self._copy_changed(changed)
+                yield
+        self._partitions_changed.set()
+        # The reports of ten thousand partitions change nothing about this.
+        if delta.changed_mirrors or delta.changed_broker_ids or topics:
+            yield from self._choose_runners(image)
+
+    def _copy_changed(self, partition: Partition) -> None:
+        link = self.links.get(partition.mirror)
+        copy = None if link is None else link.copies.get((partition.topic_id, partition.index))
+        if link is None or (copy is not None) != partition.is_leader:
+            self._lead_or_drop(partition)
+        elif copy is not None:
+            link.tend([copy])
+
+    def _choose_runners(self, image: MetadataImage) -> Steps[None]:
+        leaders: dict[str, set[int]] = {name: set() for name in self.links}
+        for copy in image.mirror_topics.values():
+            if copy.mirror in leaders and copy.topic_id in image.topics_by_id:
+                leaders[copy.mirror].update(each.leader for each in image.topics_by_id[copy.topic_id].partitions)
+                yield
+        if self._is_stopped:
+            return
+        for name, link in self.links.items():
+            runs_here = runner_of(image, name) == self.services.node_id
+            if runs_here and name not in self.refreshers:
+                self.refreshers[name] = Refresher(link, self.services, self.change)
+            elif not runs_here and name in self.refreshers:
+                self._stop(self.refreshers.pop(name))
+            link.set_share(1 / max(1, len(leaders[name])))
+        for name, settings in self.outgoing.items():
+            runs_here = runner_of(image, name) == self.services.node_id
+            if runs_here and name not in self.senders:
+                from millstream.broker.extensions.mirrors.outgoing import Outgoing
+
+                self.senders[name] = Outgoing(image.mirrors[name], settings, self.services)
+            elif not runs_here and name in self.senders:
+                self._stop(self.senders.pop(name))

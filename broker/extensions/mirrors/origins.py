@@ -1,0 +1,57 @@
+"""Finds topics of the source that came from this cluster. They are not copied back.
+
+With prefixes, two mirrors in opposite directions would otherwise create `west.east.orders`, `east.west.east.orders` and
+so on. Without prefixes, nobody could write to either side.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.mirrors import TABLE_TOPIC, copied_topics
+from millstream.broker.config import ConfigError
+from millstream.broker.extensions.mirrors.settings import parse_settings
+from millstream.broker.metadata import MetadataImage, is_internal
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.metadata import MetadataResponseTopic
+
+Copies = dict[str, str] | None
+Ask = Callable[[Callable[[Client], Copies]], Awaitable[Copies]]
+FROM_HERE = "it is a copy of a topic of this cluster"
+
+
+async def find_own(
+    image: MetadataImage, source_cluster_id: str, topics: Mapping[str, MetadataResponseTopic], ask: Ask
+) -> frozenset[str]:
+    """Which of these topics came from here. All names are those of the copies. `ask` sends questions to the source."""
+    if not topics:
+        return frozenset()
+    copies, sent = None, sent_to(image, source_cluster_id)
+    with suppress(ClientError, KafkaError):  # the ids are enough then, but exclude some other topics, too
+        copies = await ask(copied_topics)
+    found = set()
+    for copy, topic in topics.items():
+        name = topic.name or ""
+        # A copy has the id of its source. So this also finds topics that came back through other clusters.
+        known = image.topics_by_id.get(topic.topic_id)
+        came_back = known is not None and known.name != copy and (copies is None or name in copies)
+        if came_back or name in sent or (copies is not None and copies.get(name) == image.cluster_id):
+            found.add(copy)
+    return frozenset(found)
+
+
+def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
+    """The topics that mirrors of this cluster write at the other one."""
+    found: set[str] = set()
+    for mirror in image.mirrors.values():
+        if mirror.settings.get("mirror.direction") != "out" or mirror.source_cluster_id != cluster_id:
+            continue
+        with suppress(ConfigError):  # it cannot write anything
+            settings = parse_settings(mirror.settings)
+            topics = [topic for topic in image.topics_by_name if not is_internal(topic)]
+            found.add(TABLE_TOPIC.format(mirror.name))
+            found |= {settings.copy_name(topic) for topic in topics if settings.copies_topic(topic)}
+    return found

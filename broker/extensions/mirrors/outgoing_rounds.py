@@ -1,0 +1,433 @@
+"""The records of an outgoing mirror, round by round. Each round is a transaction with records and their entries in the
+table of offsets.
+
+Each partition advances by itself. One that either side refuses waits, and the transaction commits without it. If its
+batch may have been written, the transaction must be aborted. So its next attempts have rounds of their own. These take
+at most half of the time.
+
+Partitions that were served go to the end of the line. The size of a round follows from how long the last ones took, so
+that the transaction ends in time also on a slow line. A record above that size gets more time instead.
+
+Each round needs the coordinator of the transactions and the leader of the table. No record is copied without them.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import random
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NoReturn
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.consumer import FETCH_BYTES, fetch
+from millstream.broker.client.errors import ClientError, TimedOut
+from millstream.broker.client.mirrors import TABLE_TOPIC
+from millstream.broker.client.offsets import EARLIEST, list_offsets
+from millstream.broker.client.transactional_producer import (
+    TRANSACTION_TIMEOUT_MS,
+    BatchRefused,
+    TransactionalProducer,
+    WriteTimedOut,
+    Written,
+    encode_records,
+)
+from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.extensions.mirrors.outgoing_offsets import Entry, PartitionOffsets, joined
+from millstream.broker.extensions.mirrors.outgoing_records import (
+    BATCH_BYTES_MAX,
+    CommittedBatches,
+    CopiedBatch,
+    Run,
+    committed_batches,
+)
+from millstream.broker.extensions.mirrors.outgoing_topics import has_batch
+from millstream.broker.extensions.mirrors.portions import GOAL_S, Portion
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.records import Record
+
+logger = logging.getLogger(__name__)
+
+# The size limit of a batch of the table. The target may allow only small ones.
+ENTRIES_BYTES_MAX = 64 * 1024
+# The size of the first round. A line with 2 KB/s still transfers it before the transaction expires.
+FIRST_ROUND_BYTES = 64 * 1024
+# The pause before records that were refused are sent again. A leader moves in less time than an operator needs.
+FIRST_RETRY_S = 2.0
+FIRST_RETRY_OF_MOVED_S = 0.1
+RETRY_OF_MOVED_S_MAX = 5.0
+# How long a leader waits for records while another one has some.
+BEHIND_WAIT_MS = 10
+# A large record may take this multiple of what the measured speed suggests, or of what its last attempt took.
+SPEED_MARGIN = 2
+ATTEMPT_GROWTH = 4
+# The default of transaction.max.timeout.ms.
+LONG_TRANSACTION_MS_MAX = 900_000
+MISSING = (ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+TOO_LARGE = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
+
+
+@dataclass(slots=True)
+class SentPartition:
+    """One partition that is copied. `position` is the next offset to read, `end` the last stable offset here."""
+
+    offsets: PartitionOffsets
+    position: int
+    # The leader epoch of the record before `position`. -1 if it is not known.
+    leader_epoch: int = -1
+    # The checksum of the batch before `position`, until it was compared. -1 afterwards, or if it cannot be compared.
+    checksum: int = -1
+    end: int = -1
+    high_watermark: int = -1
+    # Offsets that were deleted here before they were copied, since the last entry of the table.
+    lost: int = 0
+    batch_bytes_max: int = BATCH_BYTES_MAX
+    # By the monotonic clock: when the target last had everything (None if it never did), and when it last had
+    # everything or got records.
+    complete_s: float | None = None
+    advanced_s: float = field(default_factory=time.monotonic)
+
+    def entries_for(self, runs: Sequence[Run], last: CopiedBatch) -> list[Entry]:
+        """Add what was written to `offsets`. Returns what the table must get."""
+        lost, self.lost = self.lost, 0
+        return self.offsets.add(joined(runs), lost, leader_epoch=last.leader_epoch, checksum=last.checksum)
+
+
+@dataclass(slots=True)
+class Refusal:
+    """One side refuses the records of a partition. `is_passing`: this usually ends without an operator.
+
+    `has_aborted`: the last attempt has ended a transaction. `longest_s`: how long the longest such attempt took."""
+
+    why: str
+    failures: int
+    retry_at_s: float
+    is_passing: bool = False
+    has_aborted: bool = False
+    longest_s: float = 0.0
+
+
+@dataclass(slots=True)
+class Lasting:
+    """What a mirror has learned about its target. It outlasts a connection."""
+
+    refusals: dict[TopicPartition, Refusal] = field(default_factory=dict)
+    portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
+    # The timeout of transactions for the next connection only.
+    transaction_ms: int = TRANSACTION_TIMEOUT_MS
+    # By the monotonic clock: the end of the last round, or when the mirror began. And when partitions may be tried
+    # again that have ended a transaction.
+    round_ended_s: float = field(default_factory=time.monotonic)
+    doubtful_at_s: float = 0.0
+
+
+class NeedsLongerTransactions(ClientError):
+    """A large record needs a longer transaction timeout.
+
+    Only a new producer can have another timeout. It must read the table again, so it needs a new connection."""
+
+
+class Rounds:
+    """Copies records to the target, one transaction at a time.
+
+    All methods raise ClientError or KafkaError. Nothing of the open transaction stays then."""
+
+    def __init__(
+        self, name: str, cluster_id: str, settings: MirrorSettings, lasting: Lasting, own: Client, target: Client
+    ) -> None:
+        """Returns when the former producer of the mirror is fenced."""
+        self._name, self._settings, self._own = name, settings, own
+        self._lasting, self._refusals, self._portion = lasting, lasting.refusals, lasting.portion
+        self._transaction_ms, lasting.transaction_ms = lasting.transaction_ms, TRANSACTION_TIMEOUT_MS
+        self._new_producer = partial(TransactionalProducer, target, f"millstream-mirror-{cluster_id}-{name}")
+        self._producer = self._new_producer(self._transaction_ms)
+        self._table_partition = (TABLE_TOPIC.format(name), 0)
+        # The number of the last round in which each partition was served.
+        self._served: dict[TopicPartition, int] = {}
+        self._number = 0
+        # The target lacks a partition or its leader, so its topics must be checked.
+        self.misses_partition = False
+
+    def commit_entries(self, entries: Sequence[Entry]) -> None:
+        """Write entries of the table, and end the transaction."""
+        now_ms = time.time_ns() // 1_000_000
+        for some in _in_batches(entries):
+            records = [Record(index, now_ms, key, value) for index, (key, value) in enumerate(some)]
+            _require_table(self._producer.write({self._table_partition: partial(encode_records, records)}))
+        self._producer.commit()
+
+    def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
+        """Copy some of what these partitions have. Waits if that is nothing.
+
+        Returns the number of bytes, or None if no partition can be read now."""
+        now_s = time.monotonic()
+        refused = {one for one, refusal in self._refusals.items() if refusal.retry_at_s > now_s}
+        wanted = [one for one, sent in partitions.items() if one not in refused and self._has_last_batch(one, sent)]
+        wanted = self._next_in_turn(wanted)
+        if not wanted:
+            return None
+        wanted.sort(key=lambda one: self._served.get(one, 0))
+        read = {}
+        for one, data in self._own.retry(partial(self._fetch, {one: partitions[one] for one in wanted})):
+            if (found := self._committed(one, partitions[one], data)) is not None:
+                read[one] = found
+        written = self._write_round(partitions, {one: found.batches for one, found in read.items() if found.batches})
+        self._number += 1
+        for one, found in read.items():
+            self._advance(one, partitions[one], found, written.get(one, ()))
+        return sum(batch.size_bytes for batches in written.values() for batch in batches)
+
+    def _next_in_turn(self, wanted: list[TopicPartition]) -> list[TopicPartition]:
+        """The partitions of the next round: either some of those whose last attempt has ended a transaction, or the
+        others.
+
+        A request without an answer counts against all its partitions. Trying half of them finds the healthy ones."""
+        failures = {one: found.failures for one in wanted if (found := self._refusals.get(one)) and found.has_aborted}
+        others = [one for one in wanted if one not in failures]
+        # The others come first on each connection.
+        if not failures or time.monotonic() < self._lasting.doubtful_at_s or (others and self._number % 2 == 0):
+            return others
+        return sorted(failures, key=lambda one: (failures[one], random.random()))[: (len(failures) + 1) // 2]
+
+    # --- reading ----------------------------------------------------------------------------------------------------
+
+    def _fetch(self, wanted: Mapping[TopicPartition, SentPartition]) -> list[tuple[TopicPartition, PartitionData]]:
+        found: list[tuple[TopicPartition, PartitionData]] = []
+        led = self._own.by_leader(wanted)
+        is_behind = any(sent.position < sent.end for sent in wanted.values())
+        for connection, partitions in led:
+            has_records = is_behind or any(data.records for _, data in found)
+            found += fetch(
+                connection,
+                {one: wanted[one].position for one in partitions},
+                read_committed=True,
+                partition_bytes=self._settings.fetch_max_bytes,
+                max_bytes=max(1, self._portion.size_bytes // len(led)),
+                max_wait_ms=BEHIND_WAIT_MS if has_records else self._settings.fetch_wait_max_ms // len(led),
+                last_epochs={one: wanted[one].leader_epoch for one in partitions},
+            )
+        return found
+
+    def _committed(self, one: TopicPartition, sent: SentPartition, data: PartitionData) -> CommittedBatches | None:
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
+            self._skip_deleted(one, sent)
+        elif data.error_code:
+            self._own.disconnect()  # the partition can have another leader
+            self._refuse(one, KafkaError(ErrorCode(data.error_code), "this cluster does not send the records"))
+        elif data.diverging_epoch.epoch < 0:
+            sent.end = data.last_stable_offset if data.last_stable_offset >= 0 else data.high_watermark
+            sent.high_watermark = data.high_watermark
+            try:
+                return committed_batches(data, sent.position, min(sent.batch_bytes_max, self._portion.size_bytes))
+            except KafkaError as error:
+                self._refuse(one, error)
+        elif data.diverging_epoch.end_offset < sent.position:
+            self._stop(one, sent)  # the last record that was read is not here any more
+        else:  # only markers or aborted records were lost, which come after the records that were copied
+            sent.leader_epoch = data.diverging_epoch.epoch
+        return None
+
+    def _skip_deleted(self, partition: TopicPartition, sent: SentPartition) -> None:
+        """Records were deleted here before they were copied. Go on with the first one that is left."""
+        first = list_offsets(self._own, [partition], EARLIEST)[partition].offset
+        if first <= sent.position:
+            self._stop(partition, sent)
+            return
+        lost = first - sent.position
+        logger.warning(
+            "the mirror %s lacks %d offsets of %s-%d, from %d on: they were deleted here before they were copied",
+            self._name,
+            lost,
+            *partition,
+            sent.position,
+        )
+        sent.lost += lost
+        sent.position = first
+
+    def _has_last_batch(self, partition: TopicPartition, sent: SentPartition) -> bool:
+        """Whether this cluster still has what was copied before this connection. It can have been restored since."""
+        if sent.checksum >= 0:
+            if not has_batch(self._own, partition, sent.position, sent.checksum):
+                self._stop(partition, sent)
+                return False
+            sent.checksum = -1
+        return True
+
+    def _stop(self, partition: TopicPartition, sent: SentPartition) -> None:
+        """Stop copying a partition of which this cluster has lost copied records.
+
+        Later records would follow after a gap."""
+        why = (
+            f"this cluster has lost some of the records before offset {sent.position}, which were copied already. To "
+            "copy what is here now, delete the topic there"
+        )
+        self._refusals[partition] = Refusal(why, 1, math.inf)
+
+    # --- writing ----------------------------------------------------------------------------------------------------
+
+    def _write_round(
+        self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, list[CopiedBatch]]
+    ) -> dict[TopicPartition, list[CopiedBatch]]:
+        """One transaction. Returns the batches that were written: the first ones of each partition."""
+        if not batches:
+            return {}
+        extra_wait_s = self._extra_wait_s(self._large(batches))
+        # First, so that no records are written only to be aborted.
+        _require_table(self._producer.add({self._table_partition}))
+        began_s = time.monotonic()
+        written: dict[TopicPartition, list[CopiedBatch]] = {}
+        runs: dict[TopicPartition, list[Run]] = {}
+        going, size_bytes, number = list(batches), 0, 0
+        try:
+            # A request may have one batch for each partition.
+            while going and size_bytes < self._portion.size_bytes and time.monotonic() - began_s <= GOAL_S:
+                some = {one: batches[one][number] for one in going}
+                try:
+                    offsets = self._write(partitions, some, extra_wait_s)
+                finally:  # the size is exact when a batch is encoded
+                    size_bytes += sum(batch.size_bytes for batch in some.values())
+                for one, offset in offsets.items():
+                    written.setdefault(one, []).append(some[one])
+                    runs.setdefault(one, []).extend(some[one].runs(offset))
+                number += 1
+                going = [
+                    one for one in offsets if number < len(batches[one]) and not self._is_large(batches[one][number])
+                ]
+            self.commit_entries(
+                [entry for one in runs for entry in partitions[one].entries_for(runs[one], written[one][-1])]
+            )
+        except (ClientError, KafkaError) as error:
+            took_s = time.monotonic() - began_s
+            if isinstance(error, TimedOut) or took_s > GOAL_S:
+                self._portion.was_too_slow(size_bytes, took_s)
+            self._put_back(batches, error, took_s)
+            raise
+        self._portion.took(size_bytes, time.monotonic() - began_s)
+        return written
+
+    def _is_large(self, batch: CopiedBatch) -> bool:
+        return batch.size_bytes > self._portion.size_bytes and batch.count == 1
+
+    def _large(self, batches: Mapping[TopicPartition, list[CopiedBatch]]) -> dict[TopicPartition, int]:
+        """The sizes of the records above the size of a round. They are only written at the beginning of one."""
+        return {one: found[0].size_bytes for one, found in batches.items() if self._is_large(found[0])}
+
+    def _extra_wait_s(self, large: Mapping[TopicPartition, int]) -> float:
+        """How much longer than usual these records may take. Raises NeedsLongerTransactions."""
+        attempts = [ATTEMPT_GROWTH * self._refusals[one].longest_s for one in large if one in self._refusals]
+        extra_s = max([SPEED_MARGIN * self._portion.seconds_for(sum(large.values())), *attempts])
+        needed_ms = round(extra_s * 1000) + TRANSACTION_TIMEOUT_MS // 2
+        if self._transaction_ms < min(needed_ms, LONG_TRANSACTION_MS_MAX):
+            self._lasting.transaction_ms = min(2 * needed_ms, LONG_TRANSACTION_MS_MAX)
+            raise NeedsLongerTransactions
+        return min(extra_s, self._producer.timeout_ms / 1000)
+
+    def _put_back(self, batches: Mapping[TopicPartition, list[CopiedBatch]], error: Exception, took_s: float) -> None:
+        """After a failed round, postpone the partitions with large records, or else those without an answer.
+
+        They must not spoil each further round."""
+        whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
+        if not whys and isinstance(error, WriteTimedOut):
+            silent = set(error.partitions)
+            whys = {one: str(error) for one in batches if (self._settings.copy_name(one[0]), one[1]) in silent}
+        for one, why in whys.items():
+            if one not in self._refusals or self._refusals[one].retry_at_s <= time.monotonic():
+                self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
+
+    def _write(
+        self,
+        partitions: Mapping[TopicPartition, SentPartition],
+        batches: Mapping[TopicPartition, CopiedBatch],
+        extra_wait_s: float,
+    ) -> dict[TopicPartition, int]:
+        """Returns the offsets at the target of the batches that it has accepted."""
+        here = {(self._settings.copy_name(topic), index): (topic, index) for topic, index in batches}
+        began_s = time.monotonic()
+        try:
+            written = self._producer.write(
+                {there: batches[one].encode for there, one in here.items()}, extra_wait_s=extra_wait_s
+            )
+        except BatchRefused as failure:
+            for each in (failure, *failure.also):
+                self._refuse(here[each.partition], each, aborted_after_s=time.monotonic() - began_s)
+            raise
+        for there, error in written.refused.items():
+            one = here[there]
+            if error.code in TOO_LARGE and batches[one].count > 1:
+                # The limit is not known, or the target compresses in another way.
+                partitions[one].batch_bytes_max = min(partitions[one].batch_bytes_max, batches[one].size_bytes) // 2
+            else:
+                self.misses_partition |= error.code in MISSING
+                self._refuse(one, error)
+        for there, offset in written.offsets.items():
+            if offset < partitions[here[there]].offsets.target_end:
+                self._begin_again(here[there], partitions[here[there]])
+        return {here[there]: offset for there, offset in written.offsets.items()}
+
+    def _begin_again(self, partition: TopicPartition, sent: SentPartition) -> NoReturn:
+        """The target has a new topic, or has lost records, so these would follow after a gap. Forget what was copied.
+
+        The next connection then begins with the first record, or reports that the target has others."""
+        self._producer = self._new_producer()
+        self.commit_entries(sent.offsets.clear())
+        raise KafkaError(
+            ErrorCode.OFFSET_OUT_OF_RANGE, "the target lacks records of {}-{} that were copied".format(*partition)
+        )
+
+    def _advance(
+        self, one: TopicPartition, sent: SentPartition, read: CommittedBatches, written: Sequence[CopiedBatch]
+    ) -> None:
+        position = sent.position
+        if len(written) == len(read.batches) and read.next_offset > position:
+            sent.position, sent.leader_epoch = read.next_offset, read.leader_epoch
+        elif written:
+            sent.position, sent.leader_epoch = written[-1].next_offset, written[-1].leader_epoch
+        if read.next_offset > position:
+            self._served[one] = self._number
+        if sent.position > position or sent.position >= sent.end:
+            sent.advanced_s = time.monotonic()
+            if one in self._refusals and self._refusals[one].retry_at_s <= sent.advanced_s:
+                del self._refusals[one]
+        if sent.position >= sent.end:
+            sent.complete_s = sent.advanced_s
+
+    def _refuse(self, partition: TopicPartition, error: KafkaError, *, aborted_after_s: float | None = None) -> None:
+        """Note a refusal, and choose when the partition is tried again.
+
+        After an attempt that has ended the transaction, the other partitions get at least as long as it took."""
+        known = self._refusals.get(partition)
+        failures = 1 if known is None else known.failures + 1
+        if failures == 1 and not error.code.retriable:
+            logger.warning("the mirror %s cannot copy %s-%d, and tries again: %s", self._name, *partition, error)
+        first_s, longest_s = FIRST_RETRY_S, self._settings.mirror_failed_retry_max_backoff_ms / 1000
+        is_passing, has_aborted = (
+            error.code.retriable and error.code is not ErrorCode.CORRUPT_MESSAGE,
+            aborted_after_s is not None,
+        )
+        # An attempt to connect can take seconds, for which all partitions wait.
+        if is_passing and not has_aborted and error.code is not ErrorCode.NETWORK_EXCEPTION:
+            first_s, longest_s = FIRST_RETRY_OF_MOVED_S, min(longest_s, RETRY_OF_MOVED_S_MAX)
+        if aborted_after_s is not None:
+            self._lasting.doubtful_at_s = time.monotonic() + aborted_after_s
+        took_s = max(aborted_after_s or 0.0, 0.0 if known is None else known.longest_s)
+        retry_at_s = time.monotonic() + growing_pause_s(failures, first_s, longest_s)
+        self._refusals[partition] = Refusal(str(error), failures, retry_at_s, is_passing, has_aborted, took_s)
+
+
+def _require_table(written: Written) -> None:
+    for (topic, _), error in written.refused.items():
+        raise KafkaError(error.code, f"the table of offsets, {topic}: {error.message}")
+
+
+def _in_batches(entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
+    start = size_bytes = 0
+    for index, (key, value) in enumerate(entries):
+        size_bytes += len(key) + len(value or b"")
+        if size_bytes >= ENTRIES_BYTES_MAX or index == len(entries) - 1:
+            yield entries[start : index + 1]
+            start, size_bytes = index + 1, 0

@@ -1,0 +1,124 @@
+"""Goes on with copies that have failed, when their source has the same history again.
+
+A copy fails when it and its source differ, or when the source does not have the topic. The source may have run without
+its disk for a while, or its address may have led elsewhere. So each refresh compares the last batch of these copies. If
+the source has the same one, everything before it is the same, too. Compaction can have changed it, and then the records
+are compared (`compacted_history.py`). If the source did not show the topic for a while, it can have deleted this batch
+since: the copy then goes on where the source's log starts. Otherwise, the copy stays as it is.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import time
+from collections.abc import Collection, Sequence
+from functools import partial
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.comparing import Log, end_alike
+from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.controller.mirrors import ResumeFailed
+from millstream.broker.extensions.mirrors.compacted_history import Side, have_same_history
+from millstream.broker.extensions.mirrors.copy_states import DELETED, Report
+from millstream.broker.extensions.mirrors.remarks import name_first
+from millstream.broker.extensions.mirrors.run import MirrorRun, is_another
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.extensions.mirrors.sync import on_both
+from millstream.broker.metadata import NO_LEADER, MirrorState
+from millstream.protocol import TopicPartition
+
+logger = logging.getLogger(__name__)
+
+# How many partitions one refresh compares. Each takes two requests.
+COMPARED_MAX = 500
+# Comparing the records of compacted partitions takes longer. After this time, the others wait for the next refresh.
+RECORDS_S_MAX = 5.0
+UNPROVEN = (
+    "after a compaction, nothing shows that the source still has the history of this copy. To copy it again, delete "
+    "the topic here. To go on with this copy: `millstream mirrors recover {}`. Keys that were deleted at the source "
+    "may then live on here"
+)
+
+
+async def resume_failed(run: MirrorRun, report: Report) -> None:
+    """Resume failed copies whose source has the same history again. Raises ClientError or KafkaError."""
+    failed = failed_partitions(run)
+    failed = random.sample(failed, min(len(failed), COMPARED_MAX))
+    if not failed:
+        return
+    compacted = {name for name, _ in failed if "compact" in run.image.topic_configs(name).get("cleanup.policy", "")}
+    comparison = _Comparison(run.settings, _absent_before(run), compacted)
+    equal: dict[str, list[int]] = {}
+    for topic, partition in await on_both(run, partial(comparison.equal_ones, failed)):
+        equal.setdefault(topic, []).append(partition)
+    if unproven := ["{}-{}".format(*one) for one in comparison.unproven]:
+        run.skip("partition", name_first(unproven, "partitions"), UNPROVEN.format(run.mirror.name))
+    for topic, partitions in equal.items():
+        if topic in run.image.topics_by_name:
+            logger.info("mirror %s goes on with %s: the source has its records again", run.mirror.name, topic)
+            await report(ResumeFailed(run.mirror.name, run.image.topics_by_name[topic].topic_id, partitions))
+
+
+def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
+    """The failed partitions that can be compared now: the source has their topic, and both sides a leader.
+
+    Asking for the offsets of others would take until a timeout, and fail for all."""
+    image, found = run.image, []
+    for copy in image.mirror_topics.values():
+        topic = image.topics_by_id.get(copy.topic_id)
+        if topic is None or copy.mirror != run.mirror.name:
+            continue
+        source = run.source_topics.get(topic.name)
+        if source is not None and not is_another(copy, source):
+            led_there = {each.partition_index for each in source.partitions if each.leader_id >= 0}
+            led_here = [each.partition for each in topic.partitions if each.leader != NO_LEADER]
+            found += [
+                (topic.name, index)
+                for index in led_here
+                if index in led_there and copy.state_of(index) is MirrorState.FAILED
+            ]
+    return found
+
+
+def _absent_before(run: MirrorRun) -> frozenset[str]:
+    """The topics that have only failed because the source did not show them. Their ids prove that it has them again."""
+    return frozenset(
+        name
+        for name, found in run.source_topics.items()
+        if name in run.image.topics_by_name and any(found.topic_id)
+        for copy in [run.image.mirror_topics.get(run.image.topics_by_name[name].topic_id)]
+        if copy is not None and copy.reason == DELETED and copy.source_topic_id == found.topic_id
+    )
+
+
+class _Comparison:
+    """Compares failed copies with their source.
+
+    `absent_before`: topics that have only failed because the source did not show them.
+
+    `unproven` gets the compacted partitions of which the source has as many records, but perhaps others."""
+
+    def __init__(self, settings: MirrorSettings, absent_before: Collection[str], compacted: Collection[str]) -> None:
+        self._settings = settings
+        self._absent_before = absent_before
+        self._compacted = compacted
+        self.unproven: list[TopicPartition] = []
+
+    def equal_ones(self, partitions: Sequence[TopicPartition], source: Client, own: Client) -> list[TopicPartition]:
+        """The partitions that have the same history on both sides, or no records."""
+        records_until_s = time.monotonic() + RECORDS_S_MAX
+        equal = []
+        for one, found in list_offsets(own, partitions, LATEST).items():
+            end, there = found.offset, (self._settings.source_name(one[0]), one[1])
+            if not end or end_alike(Log(own, one), Log(source, there), end):
+                equal.append(one)
+            elif one[0] in self._absent_before and list_offsets(source, [there], EARLIEST)[there].offset >= end:
+                equal.append(one)  # the source has deleted everything that was copied
+            elif one[0] in self._compacted and time.monotonic() < records_until_s:
+                original = Side(source, there)
+                if have_same_history(original, Side(own, one), end):
+                    equal.append(one)
+                elif original.end() >= end:
+                    self.unproven.append(one)
+        return equal

@@ -1,0 +1,426 @@
+"""Copies schemas from one registry to another, with their ids and versions.
+
+Records contain the ids of their schemas, so the ids must stay. A registry accepts ids only in mode IMPORT, and does not
+assign any itself meanwhile. So the mode says which registry is the copy. `end_import` makes it an ordinary one.
+
+Both sides have Confluent's REST interface. This cluster's own registry is asked through its leader, and needs no
+address.
+"""
+
+from __future__ import annotations
+
+import json
+import random
+from collections.abc import Callable, Collection, Iterable, Mapping
+from graphlib import CycleError, TopologicalSorter
+from typing import Any, Protocol
+from urllib.parse import quote
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.registry import RegistryClient, RegistryRefused, read_answer
+from millstream.broker.extensions.mirrors.settings import NO_REGISTRY, MirrorSettings
+from millstream.broker.metadata import SCHEMAS
+from millstream.broker.security.client_config import tls_context
+from millstream.protocol.api_keys import PrivateApiKey
+from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse
+
+# The answer must not stop other clients of the node for long. A registry may return fewer at once.
+PAGE_SCHEMAS = 100
+# What describes a schema, besides its text. Registries add more, such as GUIDs, which follow from these.
+FIELDS = ("schemaType", "references", "metadata", "ruleSet")
+# If a registry has schemas of its own, the explanation names so many of them.
+NAMED_MAX = 3
+DEFAULT_CONTEXT = "."
+# The prefix `:*:` of a query.
+EVERY_CONTEXT = "%3A*%3A"
+
+# Subject and version.
+Version = tuple[str, int]
+Schema = Mapping[str, Any]
+# Gets the kind, the name and the reason of what is not copied.
+Skip = Callable[[str, str, str], None]
+SubjectName = Callable[[str], str | None]
+
+
+class Registry(Protocol):
+    def ask(self, method: str, path: str, body: Any = None) -> Any:
+        """The response as JSON, or None if the registry does not have this.
+
+        Raises RegistryRefused, or ClientError if it does not answer."""
+
+
+class OwnRegistry:
+    """The registry of the cluster that `client` is connected to, with the permissions of a node."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+
+    def ask(self, method: str, path: str, body: Any = None) -> Any:
+        path, _, query = path.partition("?")
+        data = b"" if body is None else json.dumps(body).encode()
+        request = SchemaRegistryRequest(method=method, path=path, query=query, body=data)
+
+        def send() -> SchemaRegistryResponse:
+            leader = self._client.leader(SCHEMAS, 0)
+            if PrivateApiKey.SCHEMA_REGISTRY not in leader.api_versions:
+                raise ClientError(NO_REGISTRY)
+            response = leader.send(request, SchemaRegistryResponse)
+            check(response.error_code, response.error_message, about="the schema registry")
+            return response
+
+        response = self._client.retry(send)
+        return read_answer(response.status, bytes(response.content), "this cluster")
+
+
+class OtherRegistry:
+    """The registry at `schema.registry.url`, which can name several nodes. The first one that answers is enough.
+
+    Their certificates can have the authority of the brokers."""
+
+    def __init__(self, settings: MirrorSettings) -> None:
+        self._nodes = [
+            RegistryClient(
+                url.strip(),
+                timeout_s=settings.request_timeout_ms / 1000,
+                tls=tls_context(settings.texts),
+                login=settings.schema_registry_basic_auth_user_info,
+            )
+            for url in settings.schema_registry_url.split(",")
+        ]
+
+    def ask(self, method: str, path: str, body: Any = None) -> Any:
+        for node in self._nodes[:-1]:
+            try:
+                return node.ask(method, path, body)
+            except ClientError as error:
+                if isinstance(error, RegistryRefused) and not error.is_failure:
+                    raise
+        return self._nodes[-1].ask(method, path, body)
+
+
+def cluster_of(registry: Registry) -> str:
+    """The id of the Kafka cluster that has the schemas. Empty if the registry does not say it. Raises ClientError."""
+    registry.ask("GET", "/mode")  # raises an error if the address or the login is wrong
+    try:
+        return str(registry.ask("GET", "/v1/metadata/id")["scope"]["clusters"]["kafka-cluster"])
+    except (RegistryRefused, KeyError, TypeError):
+        return ""
+
+
+def copy_schemas(
+    source: Registry,
+    target: Registry,
+    skip: Skip,
+    *,
+    may_begin: Callable[[], bool],
+    also_as: SubjectName = lambda subject: None,
+) -> None:
+    """Copy what the target lacks. `may_begin` says if the target may become a copy. `also_as` gives a second name for a
+    subject there, or None.
+
+    Raises ClientError if a registry does not answer."""
+    wanted, known = _read_schemas(source), _read_schemas(target)
+    originals = _second_names({subject for subject, _ in wanted}, also_as)
+    seconds = {subject: second for second, subject in originals.items()}
+    wanted |= {
+        (seconds[subject], number): {**schema, "subject": seconds[subject]}
+        for (subject, number), schema in wanted.items()
+        if subject in seconds
+    }
+    if not _begin_import(target, wanted, known, skip, may_begin):
+        return
+    _copy_config(source, target, "", skip)
+    new_subjects = {subject for subject, _ in wanted} - {subject for subject, _ in known}
+    ordered = _after_their_references(wanted)
+    numbers = _numbers_there(ordered, wanted, known)
+    for version in ordered:
+        schema, there = wanted[version], (version[0], numbers[version])
+        if there not in known or (known[there]["deleted"] and not schema["deleted"]):
+            _register(target, there, _with_references(version, schema, numbers), skip)
+    # Schemas that refer to others are deleted before them.
+    for version in reversed(ordered):
+        there = (version[0], numbers[version])
+        original = originals.get(version[0], version[0]), version[1]
+        if wanted[version]["deleted"] and not known.get(there, {}).get("deleted") and _is_deleted(source, original):
+            _ask(target, skip, there, "DELETE", _path_of(there))
+    for subject in sorted(new_subjects):
+        _copy_config(source, target, originals.get(subject, subject), skip, there=subject)
+
+
+def topic_subjects(settings: MirrorSettings, has_copy: Callable[[str], bool]) -> SubjectName:
+    """Serializers name a subject after its topic. So it also gets the name that follows from that of the copy.
+
+    `has_copy`: whether the mirror really copies a topic. Copies in both directions would otherwise get more and more
+    names."""
+
+    def second_name(subject: str) -> str | None:
+        topic, _, part = subject.rpartition("-")
+        is_of_copy = part in ("key", "value") and not _context(subject) and has_copy(topic)
+        return settings.copy_name(subject) if is_of_copy and settings.mirror_topic_prefix else None
+
+    return second_name
+
+
+def _second_names(subjects: Collection[str], also_as: SubjectName) -> dict[str, str]:
+    """The subject for each second name. A subject that has this name already keeps its own schemas."""
+    names = {also_as(subject): subject for subject in subjects}
+    return {second: subject for second, subject in names.items() if second is not None and second not in subjects}
+
+
+def copy_configs(
+    source: Registry,
+    target: Registry,
+    skip: Skip,
+    *,
+    subjects_max: int | None = None,
+    also_as: SubjectName = lambda subject: None,
+) -> None:
+    """Copy the compatibility levels of all subjects, or of some. They matter when the target accepts new schemas again.
+
+    A registry that is no copy keeps its own."""
+    subjects: list[str] = source.ask("GET", f"/subjects?subjectPrefix={EVERY_CONTEXT}") or []
+    if subjects_max is not None and len(subjects) > subjects_max:
+        subjects = random.sample(subjects, subjects_max)
+    copies = {scope for scope in set(map(_context, subjects)) if _mode(target, scope) == "IMPORT"}
+    for subject in sorted(subjects):
+        if _context(subject) in copies:
+            _copy_config(source, target, subject, skip)
+    for second, subject in _second_names(subjects, also_as).items():
+        if "" in copies:
+            _copy_config(source, target, subject, skip, there=second)
+
+
+def is_copy(registry: Registry) -> bool:
+    """Whether it gets its schemas from another one."""
+    return _mode(registry, "") == "IMPORT"
+
+
+def end_import(target: Registry) -> None:
+    """Let the registry accept new schemas, and assign ids. Raises ClientError."""
+    contexts = target.ask("GET", "/contexts") or []  # older registries have only the default one
+    for scope in ("", *(f":{context}:" for context in contexts if context != DEFAULT_CONTEXT)):
+        if _mode(target, scope) == "IMPORT":
+            target.ask("PUT", _path("mode", scope), {"mode": "READWRITE"})
+
+
+# --- reading ------------------------------------------------------------------------------------------------------
+
+
+def missing_schemas(source: Registry, target: Registry) -> list[str]:
+    """The schemas that the target does not have with the same id and subject. Raises ClientError."""
+    known = {(subject, each["id"]): _meaning(each) for (subject, _), each in _read_schemas(target).items()}
+    return [
+        f"version {number} of {subject}"
+        for (subject, number), each in sorted(_read_schemas(source).items())
+        if known.get((subject, each["id"])) != _meaning(each)
+    ]
+
+
+def _meaning(schema: Schema) -> object:
+    """The content of a schema without its formatting, in which registries differ."""
+    text = str(schema.get("schema", ""))
+    try:
+        return json.loads(text)
+    except ValueError:
+        return "".join(text.split())
+
+
+def _read_schemas(registry: Registry) -> dict[Version, dict[str, Any]]:
+    """All schemas of all contexts. `deleted` says if a schema is soft-deleted: records can still refer to it."""
+    try:
+        found = _read_all(registry, "&deleted=true")
+        if not found:
+            return _read_by_subject(registry)
+        visible = _read_all(registry, "")
+    except (KeyError, TypeError):
+        raise ClientError("a schema registry has answered with something else than schemas") from None
+    return {version: {**schema, "deleted": version not in visible} for version, schema in found.items()}
+
+
+def _read_all(registry: Registry, parameters: str) -> dict[Version, Schema]:
+    """List all schemas, page by page.
+
+    Empty if the registry cannot list them, such as that of Redpanda, or does not know contexts."""
+    found: dict[Version, Schema] = {}
+    while True:
+        page = registry.ask(
+            "GET", f"/schemas?subjectPrefix={EVERY_CONTEXT}&offset={len(found)}&limit={PAGE_SCHEMAS}{parameters}"
+        )
+        count = len(found)
+        found |= {(schema["subject"], schema["version"]): schema for schema in page or ()}
+        if len(found) == count:
+            return found
+
+
+def _read_by_subject(registry: Registry) -> dict[Version, dict[str, Any]]:
+    found = {}
+    for subject in registry.ask("GET", "/subjects?deleted=true") or ():
+        path = f"{_path('subjects', subject)}/versions"
+        visible = registry.ask("GET", path) or ()
+        for version in registry.ask("GET", f"{path}?deleted=true") or ():
+            schema = registry.ask("GET", f"{path}/{version}?deleted=true")
+            if schema is not None:
+                found[subject, version] = {**schema, "deleted": version not in visible}
+    return found
+
+
+def _is_deleted(registry: Registry, version: Version) -> bool:
+    """Whether this version is really deleted.
+
+    A list that was read in pages lacks a schema if another one was deleted meanwhile. So ask for this one."""
+    found = registry.ask("GET", _path_of(version))
+    return found is None or found["subject"] != version[0]  # it can be found in another context
+
+
+def _after_their_references(schemas: Mapping[Version, Schema]) -> list[Version]:
+    """The versions in an order in which they can be registered.
+
+    A schema can only be registered after those that it refers to."""
+    by_id = sorted(schemas, key=lambda version: (schemas[version]["id"], version))
+    references = {version: _references(version, schemas[version]) for version in by_id}
+    try:
+        return [version for version in TopologicalSorter(references).static_order() if version in schemas]
+    except CycleError:  # the target refuses some of them, and says which
+        return by_id
+
+
+def _references(version: Version, schema: Schema) -> list[Version]:
+    context = _context(version[0])
+    return [
+        (each["subject"] if _context(each["subject"]) else context + each["subject"], each["version"])
+        for each in schema.get("references") or ()
+    ]
+
+
+def _numbers_there(
+    ordered: Iterable[Version], wanted: Mapping[Version, Schema], known: Mapping[Version, Schema]
+) -> dict[Version, int]:
+    """The version that each schema has at the target, or will get.
+
+    It is another one if the source has permanently deleted a schema and used its version again. The target keeps the
+    former schema, because records can have its id."""
+    by_id = {(subject, schema["id"]): number for (subject, number), schema in known.items()}
+    numbers, last = {}, dict[str, int]()
+    for subject, number in sorted({*wanted, *known}):
+        last[subject] = number
+    for version in ordered:
+        subject, schema_id = version[0], wanted[version]["id"]
+        numbers[version] = version[1]
+        if version in known and known[version]["id"] != schema_id:
+            if (subject, schema_id) not in by_id:
+                last[subject] += 1
+                by_id[subject, schema_id] = last[subject]
+            numbers[version] = by_id[subject, schema_id]
+    return numbers
+
+
+def _with_references(version: Version, schema: Schema, numbers: Mapping[Version, int]) -> Schema:
+    """The schema with the versions that the references have at the target."""
+    references = schema.get("references") or ()
+    changed = [
+        {**each, "version": numbers.get(referenced, each["version"])}
+        for each, referenced in zip(references, _references(version, schema), strict=True)
+    ]
+    return {**schema, "references": changed}
+
+
+# --- the mode -----------------------------------------------------------------------------------------------------
+
+
+def _context(subject: str) -> str:
+    """The prefix of the subject's context, such as `:.orders:`. Empty for the default one."""
+    return subject[: subject.index(":", 1) + 1] if subject.startswith(":.") and ":" in subject[1:] else ""
+
+
+def _scopes(schemas: Iterable[Version]) -> list[str]:
+    return sorted({"", *(_context(subject) for subject, _ in schemas)})
+
+
+def _mode(registry: Registry, scope: str) -> str:
+    found = registry.ask("GET", f"{_path('mode', scope)}?defaultToGlobal=true")
+    return "" if found is None else str(found["mode"])
+
+
+def _begin_import(
+    target: Registry,
+    wanted: Mapping[Version, Schema],
+    known: Mapping[Version, Schema],
+    skip: Skip,
+    may_begin: Callable[[], bool],
+) -> bool:
+    """Whether the target accepts ids now. It must not have schemas of its own, because theirs could be the same."""
+    scopes = [scope for scope in _scopes(wanted) if _mode(target, scope) != "IMPORT"]
+    if not scopes:
+        return True
+    if not may_begin():
+        missing = len(wanted.keys() - known.keys())
+        if missing:
+            skip("schemas", f"{missing} versions", "the registry that they are copied to accepts new schemas itself")
+        return False
+    own = [
+        version
+        for version, schema in known.items()
+        if _context(version[0]) in scopes
+        and not schema["deleted"]
+        and schema["id"] != wanted.get(version, {}).get("id")
+    ]
+    if own:
+        names = ", ".join("version {1} of {0}".format(*version) for version in sorted(own)[:NAMED_MAX])
+        why = f"the registry that they are copied to has {len(own)} schemas of its own ({names}). Their ids could be"
+        skip("schemas", "all", f"{why} the same. Delete them there permanently, or copy to an empty registry")
+        return False
+    for scope in scopes:
+        try:
+            answer = target.ask("PUT", f"{_path('mode', scope)}?force=true", {"mode": "IMPORT"})
+            why = "it has no modes" if answer is None else ""
+        except RegistryRefused as error:
+            why = str(error)
+        if why:
+            skip("schemas", "all", f"the registry does not accept ids (mode IMPORT): {why}")
+            return False
+    return True
+
+
+# --- writing ------------------------------------------------------------------------------------------------------
+
+
+def _register(target: Registry, version: Version, schema: Schema, skip: Skip) -> None:
+    body = {"id": schema["id"], "version": version[1], "schema": schema["schema"]}
+    body |= {name: schema[name] for name in FIELDS if schema.get(name)}
+    answer = _ask(target, skip, version, "POST", f"{_path('subjects', version[0])}/versions", body)
+    if answer is not None and answer.get("id") != schema["id"]:
+        why = f"the registry has given it the id {answer.get('id')}, and records have the id {schema['id']}"
+        skip("schema", "version {1} of {0}".format(*version), why)
+
+
+def _ask(target: Registry, skip: Skip, version: Version, method: str, path: str, body: Any = None) -> Any:
+    try:
+        return target.ask(method, path, body)
+    except RegistryRefused as error:
+        skip("schema", "version {1} of {0}".format(*version), str(error))
+        return None
+
+
+def _copy_config(source: Registry, target: Registry, subject: str, skip: Skip, *, there: str | None = None) -> None:
+    """Copy the settings of one subject.
+
+    An empty subject means the settings for all subjects. `there`: its name at the target, if that is another one."""
+    path = _path("config", subject if there is None else there)
+    config, known = source.ask("GET", _path("config", subject)), target.ask("GET", path)
+    if config is None or config == known:
+        return
+    # The level has another name in requests.
+    changes = {"compatibility" if name == "compatibilityLevel" else name: value for name, value in config.items()}
+    try:
+        target.ask("PUT", path, changes)
+    except RegistryRefused as error:
+        skip("schema setting", subject or "of all subjects", str(error))
+
+
+def _path_of(version: Version) -> str:
+    return "{}/versions/{}".format(_path("subjects", version[0]), version[1])
+
+
+def _path(kind: str, name: str) -> str:
+    return f"/{kind}/{quote(name, safe='')}" if name else f"/{kind}"

@@ -1,0 +1,200 @@
+"""The source of a mirror: blocking requests to it, on one thread, and its topics."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from queue import SimpleQueue
+from typing import Any, TypeVar
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.connection import Address, Connection
+from millstream.broker.client.errors import ClientError, NoBroker, TimedOut, Unreachable
+from millstream.broker.extensions.mirrors.absences import Absences
+from millstream.broker.extensions.mirrors.settings import MirrorSettings
+from millstream.broker.platform.core_sharing import run_on_any_core
+from millstream.broker.security import Acl
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
+from millstream.protocol.messages.metadata import MetadataResponse, MetadataResponseTopic
+
+T = TypeVar("T")
+
+# Topics that the source does not have, or does not show.
+ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
+RELIABLE_EPOCHS_MIN_VERSION = 9
+STOPPING = "the mirror is stopping, or its settings were changed"
+
+
+@dataclass(frozen=True, slots=True)
+class SourceLeader:
+    broker_id: int
+    leader_epoch: int
+
+
+@dataclass(frozen=True, slots=True)
+class SourceMetadata:
+    """The brokers and topics of the source.
+
+    `topics` has the topics that the source shows, by the names of their copies. Without a prefix, the names are the
+    same. `hidden`: those with an error, such as a missing permission."""
+
+    cluster_id: str
+    brokers: Mapping[int, Address]
+    topics: Mapping[str, MetadataResponseTopic]
+    hidden: Mapping[str, ErrorCode]
+    # KAFKA-9212: before Kafka 2.4, the leader epochs can be too old while partitions are reassigned.
+    has_reliable_epochs: bool = True
+
+    def leader(self, topic: str, partition: int) -> SourceLeader | None:
+        """The leader of a partition at the source. None if it has no leader, or does not exist."""
+        for found in self.topics[topic].partitions if topic in self.topics else ():
+            if found.partition_index == partition and not found.error_code and found.leader_id in self.brokers:
+                return SourceLeader(found.leader_id, found.leader_epoch)
+        return None
+
+
+class Source:
+    """The thread for requests to the source.
+
+    `ask` runs blocking code with a client of the source. Only one call runs at a time."""
+
+    def __init__(self, name: str, settings: MirrorSettings) -> None:
+        self.forget()
+        # Held while a client waits for new schemas, when they were last looked for, and how long that took.
+        self.copying_schemas = asyncio.Lock()
+        self.schemas_read_s = self.reading_schemas_s = 0.0
+        self._settings = settings
+        self._client = Client(settings.bootstrap)
+        self._calls: SimpleQueue[tuple[Callable[[Client], Any], asyncio.Future[Any]] | None] = SimpleQueue()
+        self._loop = asyncio.get_running_loop()
+        self._is_stopped = False
+        # Whether the client has connections of an earlier call.
+        self._has_connected = False
+        self._thread = threading.Thread(target=self._run, name=f"mirror-{name}", daemon=True)
+        self._thread.start()
+
+    def forget(self) -> None:
+        """Forget what earlier refreshes have seen, because another node has refreshed the mirror since.
+
+        What was removed there can have been created here again."""
+        # The settings that were set on the topics there, by copy, and those of them that are not set any more.
+        self.topic_settings: dict[str, Mapping[str, str]] = {}
+        # The values of the source's brokers that the mirror has set on the copies.
+        self.inherited_settings: dict[str, Mapping[str, str]] = {}
+        self.absent_settings = Absences[tuple[str, str]]()
+        # The access control entries that were copied, and those of them that the source lacks.
+        self.acls: frozenset[Acl] = frozenset()
+        self.absent_acls = Absences[Acl]()
+        # The address of a registry there that does not copy schemas from here, although a mirror there wants to.
+        self.idle_registry = Absences[str]()
+
+    async def ask(self, work: Callable[[Client], T]) -> T:
+        """Run `work` on the thread, and return its result. Raises ClientError or KafkaError."""
+        if self._is_stopped:
+            raise ClientError(STOPPING)  # the thread takes no more calls
+        answer: asyncio.Future[T] = self._loop.create_future()
+        self._calls.put((work, answer))
+        return await answer
+
+    async def metadata(self, topics: list[str] | None = None) -> SourceMetadata:
+        """The source's metadata of these topics, or else of all. `topics` are names of copies."""
+        return await self.ask(lambda client: read_metadata(client, self._settings, topics))
+
+    def connection_to(self, address: Address) -> Connection:
+        """A new connection to one broker. Blocks. Raises ClientError."""
+        bootstrap = self._settings.bootstrap
+        try:
+            return Connection(
+                *address, timeout_s=bootstrap.timeout_s, security=bootstrap.security, client_id=bootstrap.client_id
+            )
+        except NoBroker as error:
+            if address in bootstrap.addresses:
+                raise
+            raise NoBroker(
+                f"{error}. The source names this address for one of its brokers (advertised.listeners), so this node "
+                "must be able to reach it"
+            ) from None
+
+    def stop(self) -> None:
+        """Fail all calls soon. Does not wait for the thread."""
+        self._is_stopped = True
+        self._calls.put(None)
+        self._client.interrupt()
+
+    def _run(self) -> None:
+        run_on_any_core()
+        while (call := self._calls.get()) is not None:
+            work, answer = call
+            result: Any = None
+            problem: BaseException | None = None
+            try:
+                result = self._call(work)
+            except Exception as error:  # noqa: BLE001 - the caller decides what to do with it
+                problem = error
+                self._client.disconnect()
+                self._has_connected = False
+            try:
+                self._loop.call_soon_threadsafe(_settle, answer, result, problem)
+            except RuntimeError:
+                break  # the event loop has ended
+        self._client.close()
+
+    def _call(self, work: Callable[[Client], T]) -> T:
+        if self._is_stopped:
+            raise ClientError(STOPPING)
+        try:
+            result = work(self._client)
+        except Unreachable as error:
+            # A broker may have restarted since the last call, which ended its connection.
+            if not self._has_connected or self._is_stopped or isinstance(error, TimedOut):
+                raise
+            self._client.disconnect()
+            result = work(self._client)
+        self._has_connected = True
+        return result
+
+
+async def ask_once(name: str, settings: MirrorSettings, work: Callable[[Client], T]) -> T:
+    """`ask` with a new connection: if the source does not answer, this does not try again.
+
+    Raises KafkaError with a sentence for the user."""
+    source = Source(name, settings)
+    try:
+        return await source.ask(work)
+    except (ClientError, KafkaError, ProtocolError, OSError) as error:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, connection_problem(error, settings)) from None
+    finally:
+        source.stop()
+
+
+def _settle(answer: asyncio.Future[Any], result: Any, problem: BaseException | None) -> None:
+    if answer.done():
+        return
+    if problem is None:
+        answer.set_result(result)
+    else:
+        answer.set_exception(problem)
+
+
+def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | None = None) -> SourceMetadata:
+    """Request the source's metadata of these topics, or else of all. `topics` are names of copies. Blocks."""
+    names = None if topics is None else [settings.source_name(topic) for topic in topics]
+    response: MetadataResponse = client.metadata(names)
+    named = [(settings.copy_name(topic.name or ""), topic) for topic in response.topics]
+    return SourceMetadata(
+        response.cluster_id or "",
+        {broker.node_id: (broker.host, broker.port) for broker in response.brokers},
+        {copy: topic for copy, topic in named if not topic.error_code},
+        {copy: ErrorCode(topic.error_code) for copy, topic in named if topic.error_code},
+        client.any().version(ApiKey.METADATA) >= RELIABLE_EPOCHS_MIN_VERSION,
+    )
+
+
+def connection_problem(error: Exception, settings: MirrorSettings) -> str:
+    """A sentence that says what to do."""
+    servers = ",".join(settings.bootstrap_servers)
+    if isinstance(error, KafkaError):
+        return f"the source at {servers} refuses a request: {error}"
+    return f"the source at {servers} cannot be read: {error}"

@@ -1,0 +1,82 @@
+"""Copies access control lists. An entry that is deleted at the source is deleted here, too.
+
+One answer can be wrong: a broker of the source that has just started may have older entries, or none. So an entry is
+deleted when the source has lacked it for some time (`absences.py`).
+
+If copies have a prefix, entries for topics have it, too.
+
+This needs the entries of the last refresh. A node that has just begun to refresh the mirror does not have them, and
+somebody may have created an entry here. So it reports entries that the source lacks, and deletes none of them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from millstream.broker.client.acls import EVERYTHING, create_acls, delete_acls, describe_acls, only
+from millstream.broker.client.client import Client
+from millstream.broker.extensions.mirrors.acl_rules import row_of, rules, wanted_acls
+from millstream.broker.extensions.mirrors.run import MirrorRun
+from millstream.broker.extensions.mirrors.sync import on_both
+from millstream.broker.security import Acl, AclEffect, PatternType, Resource
+from millstream.protocol import ErrorCode, KafkaError
+
+ACLS_PER_REQUEST = 500
+
+
+async def sync_acls(run: MirrorRun) -> None:
+    await on_both(run, partial(_copy_acls, run))
+
+
+def _copy_acls(run: MirrorRun, source: Client, own: Client) -> None:
+    try:
+        rows = describe_acls(source, EVERYTHING)
+    except KafkaError as error:
+        if error.code is ErrorCode.SECURITY_DISABLED:
+            return  # there are none
+        raise
+    is_wanted, there = rules(run.settings.acls_include), wanted_acls(run.settings, rows, run.skip)
+    here = run.image.acls
+    missing, absent = there.difference(here), run.source.acls - there
+    gone = run.source.absent_acls.gone(absent, run.settings.mirror_metadata_refresh_interval_ms)
+    revoked = gone.intersection(here)
+    if missing and run.services.authorizer is None:
+        run.skip("acl", f"{len(missing)} entries", "this cluster has no authorizer (authorizer.class.name)")
+        return
+    # In this order, nobody has more permissions here than at the source in between, also if a creation fails.
+    _delete(own, [acl for acl in revoked if acl.effect is AclEffect.ALLOW])
+    _create(own, [acl for acl in missing if acl.effect is AclEffect.DENY])
+    _create(own, [acl for acl in missing if acl.effect is AclEffect.ALLOW])
+    _delete(own, [acl for acl in revoked if acl.effect is AclEffect.DENY])
+    run.source.acls = frozenset(there) | (absent - gone)
+    names = {run.name_of(topic) for topic in run.topics()}
+    unknown = [acl for acl in here if acl not in there and acl not in revoked and _admits(acl, names)]
+    unknown = [acl for acl in unknown if is_wanted(row_of(acl, run.settings))]
+    if unknown:
+        first = min(unknown, key=lambda acl: (acl.name, acl.principal))
+        more = f" and {len(unknown) - 1} more" if len(unknown) > 1 else ""
+        run.skip(
+            "revocation",
+            f"of {first.principal} on topic {first.name}{more}",
+            "the source does not have this permission. If it was revoked there, delete it here (millstream acls "
+            "delete). If it was created here, leave it",
+        )
+
+
+def _create(own: Client, acls: Sequence[Acl]) -> None:
+    for start in range(0, len(acls), ACLS_PER_REQUEST):
+        create_acls(own, acls[start : start + ACLS_PER_REQUEST])
+
+
+def _delete(own: Client, acls: Sequence[Acl]) -> None:
+    for start in range(0, len(acls), ACLS_PER_REQUEST):
+        delete_acls(own, [only(acl) for acl in acls[start : start + ACLS_PER_REQUEST]])
+
+
+def _admits(acl: Acl, topics: set[str]) -> bool:
+    """Whether it allows something for one of these topics by name."""
+    if acl.effect is not AclEffect.ALLOW or acl.resource is not Resource.TOPIC:
+        return False
+    if acl.pattern is PatternType.PREFIXED:
+        return any(name.startswith(acl.name) for name in topics)
+    return acl.name in topics

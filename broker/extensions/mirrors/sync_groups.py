@@ -1,0 +1,42 @@
+"""Copies the groups of the source. Their offsets are valid here, because the copies have the offsets of the source."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
+from millstream.broker.extensions.mirrors.group_settings import copy_group_settings
+from millstream.broker.extensions.mirrors.run import MirrorRun
+from millstream.broker.extensions.mirrors.sync import on_both
+from millstream.broker.metadata import MirrorEventKind
+from millstream.protocol import TopicPartition
+
+
+async def sync_group_offsets(run: MirrorRun) -> None:
+    if topics := _source_names(run):
+        await on_both(run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_groups)
+
+
+async def sync_group_settings(run: MirrorRun) -> None:
+    if topics := _source_names(run):
+        await on_both(run, partial(copy_group_settings, run.settings, topics, run.skip))
+
+
+async def sync_share_groups(run: MirrorRun) -> None:
+    """Copy where share groups begin. Records that they have finished beyond that are named."""
+    if topics := _source_names(run):
+        await on_both(
+            run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_share_groups
+        )
+
+
+def _source_names(run: MirrorRun) -> set[str]:
+    return {run.settings.source_name(run.name_of(topic)) for topic in run.topics()}
+
+
+def _was_cut(run: MirrorRun, partition: TopicPartition, offset: int) -> bool:
+    """Whether the record before this offset of the copy was cut off, because the source lacked it."""
+    topic = run.image.topics_by_name.get(partition[0])
+    copy = None if topic is None else run.image.mirror_topics.get(topic.topic_id)
+    events = () if copy is None else copy.partition(partition[1]).events
+    return any(event.kind == MirrorEventKind.CUT and event.offset < offset <= event.end_offset for event in events)

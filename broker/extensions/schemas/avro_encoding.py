@@ -1,0 +1,378 @@
+"""Writes JSON as Avro.
+
+The value of a union is either written plainly, or with the name of its type, as in Avro's own JSON: `"a@b.c"` or
+`{"string": "a@b.c"}`. A plain value belongs to the first branch that fits. Where a map or a record of the union would
+take the named form, too, there is a third one: `{"@type": "string", "value": "a@b.c"}`.
+
+Dates, times and decimal numbers are text, or the numbers that Avro stores.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+from contextlib import suppress
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal, InvalidOperation
+from typing import Any
+from uuid import UUID
+
+from millstream.broker.extensions.schemas.avro_schema import AvroType
+from millstream.protocol.records.varint import encode_varint
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_MICROSECOND = timedelta(microseconds=1)
+# What a value of this logical type is counted in, in microseconds.
+_UNITS = {"millis": 1000, "micros": 1}
+# JSON has no numbers for them.
+_NOT_FINITE = ("NaN", "Infinity", "-Infinity")
+# The default context rounds to 28 digits.
+_EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
+DURATION = struct.Struct("<III")
+DURATION_PARTS = ("months", "days", "milliseconds")
+DECIMAL_DIGITS_MAX = 4000
+# How deep a value is compared with the branches of a union. Without a limit, recursive types take exponential time.
+COMPARED_LEVELS_MAX = 6
+TEXT_IN_ERRORS_MAX = 100
+NAMES_IN_ERRORS_MAX = 20
+
+# What to type for a value: by the kind of its type, and by the logical type of a number.
+_FORMS = {
+    "null": "null",
+    "boolean": "true or false",
+    "int": f"a whole number from {-(2**31)} to {2**31 - 1}, without quotation marks",
+    "long": "a whole number of at most 64 bits, without quotation marks",
+    "float": "a number from -3.4e38 to 3.4e38, without quotation marks",
+    "double": "a number without quotation marks",
+    "string": "a text in quotation marks",
+    "bytes": r"a text with one character from \u0000 to \u00ff for each byte",
+    "array": "a list in [ ]",
+    "map": "an object in { }",
+}
+_TIME_FORMS = {
+    "date": 'a date such as "2026-01-31", or the number of days since 1970',
+    "time-millis": 'a time such as "12:00:00.123", or the number of milliseconds since midnight',
+    "time-micros": 'a time such as "12:00:00.123456", or the number of microseconds since midnight',
+    "timestamp-millis": 'a time such as "2026-01-31T12:00:00Z", or the number of milliseconds since 1970',
+    "timestamp-micros": 'a time such as "2026-01-31T12:00:00Z", or the number of microseconds since 1970',
+    "timestamp-nanos": "the number of nanoseconds since 1970",
+    "local-timestamp-millis": 'a time such as "2026-01-31T12:00:00", or the number of milliseconds since 1970',
+    "local-timestamp-micros": 'a time such as "2026-01-31T12:00:00", or the number of microseconds since 1970',
+    "local-timestamp-nanos": "the number of nanoseconds since 1970",
+}
+
+
+def encode_avro(schema: AvroType, value: Any) -> bytes:
+    """Encode a JSON value as Avro. Raises ValueError, which names the field and says what to type."""
+    out = bytearray()
+    _write(out, schema, value, "")
+    return bytes(out)
+
+
+def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
+    """Whether a value of the `former` schema keeps its named types and its digits. It must fit both schemas."""
+    former, content = _write_union(bytearray(), former, value, "") if former.branches else (former, value)
+    schema, value = _write_union(bytearray(), schema, value, "") if schema.branches else (schema, value)
+    # As for Avro's readers, the namespace does not count.
+    has_name = schema.name.rpartition(".")[2] == former.name.rpartition(".")[2] or former.name in schema.aliases
+    if value is not content or not has_name:
+        return False
+    if schema.items is not None and former.items is not None:
+        items = value.values() if isinstance(value, dict) else value
+        return all(keeps_type(schema.items, former.items, each) for each in items)
+    if _is_number(value):
+        return _change(schema.kind, value) <= max(_change(former.kind, value), 1)
+    types = {field.name: field.type for field in schema.fields}
+    given = [field for field in former.fields if field.name in value and field.name in types]
+    return all(keeps_type(types[field.name], field.type, value[field.name]) for field in given)
+
+
+def _write(out: bytearray, schema: AvroType, value: Any, place: str) -> None:
+    match schema.kind:
+        case "null" if value is None:
+            pass
+        case "boolean" if isinstance(value, bool):
+            out.append(value)
+        case "int" | "long":
+            bits = 32 if schema.kind == "int" else 64
+            number = _stored_number(schema, value)
+            if type(number) is not int or not -(1 << bits - 1) <= number < 1 << bits - 1:
+                raise _unfit(schema, value, place)
+            out += encode_varint(number)
+        case "float" | "double" if value in _NOT_FINITE or _is_number(value):
+            try:
+                out += struct.pack("<f" if schema.kind == "float" else "<d", float(value))
+            except OverflowError:
+                raise _unfit(schema, value, place) from None
+        case "bytes" | "fixed":
+            data = _stored_bytes(schema, value)
+            if data is None or (schema.kind == "fixed" and len(data) != schema.size):
+                raise _unfit(schema, value, place)
+            if schema.kind == "bytes":
+                out += encode_varint(len(data))
+            out += data
+        case "string" if isinstance(value, str):
+            data = value.encode("utf-8", "surrogatepass")
+            out += encode_varint(len(data))
+            out += data
+        case "enum" if value in schema.symbols:
+            out += encode_varint(schema.symbols.index(value))
+        case "array" if isinstance(value, list):
+            assert schema.items is not None
+            if value:
+                out += encode_varint(len(value))
+            for index, item in enumerate(value):
+                _write(out, schema.items, item, f"{place}[{index}]")
+            out.append(0)
+        case "map" if isinstance(value, dict):
+            assert schema.items is not None
+            if value:
+                out += encode_varint(len(value))
+            for key, item in value.items():
+                _write(out, AvroType("string"), key, place)
+                _write(out, schema.items, item, _inside(place, key))
+            out.append(0)
+        case "record" | "error" if isinstance(value, dict):
+            _write_record(out, schema, value, place)
+        case "union":
+            _write_union(out, schema, value, place)
+        case _:
+            raise _unfit(schema, value, place)
+
+
+def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place: str) -> None:
+    names = {field.name for field in schema.fields}
+    if unknown := [name for name in value if name not in names]:
+        raise ValueError(f"{schema.name} has no field {_inside(place, unknown[0])!r}, only {', '.join(sorted(names))}")
+    for field in schema.fields:
+        if field.name not in value and not field.has_default:
+            raise ValueError(f"the field {_inside(place, field.name)!r} is missing")
+        _write(out, field.type, value.get(field.name, field.default), _inside(place, field.name))
+
+
+def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> tuple[AvroType, Any]:
+    """Returns the branch, and the value without the name of the branch."""
+    if (typed := _typed_branch(schema, value)) is not None:
+        out += encode_varint(typed)
+        _write(out, schema.branches[typed], value["value"], place)
+        return schema.branches[typed], value["value"]
+    failures = []
+    indexes = _branches_to_try(schema, value)
+    for index in indexes:
+        if len(indexes) > 1 and isinstance(value, dict | list) and not _may_fit(schema.branches[index], value):
+            continue
+        part = bytearray()
+        try:
+            _write(part, schema.branches[index], value, place)
+        except ValueError as error:
+            failures.append(error)
+            continue
+        out += encode_varint(index)
+        out += part
+        return schema.branches[index], value
+    if isinstance(value, dict) and len(value) == 1:
+        [(name, content)] = value.items()
+        if (named := _branch_named(schema, name)) is not None:
+            out += encode_varint(named)
+            _write(out, schema.branches[named], content, place)
+            return schema.branches[named], content
+    raise failures[0] if len(indexes) == 1 else _unfit(schema, value, place)
+
+
+def in_union(schema: AvroType, index: int, value: Any) -> Any:
+    """The shortest form of a value that is written as this branch of the union."""
+    if _typed_branch(schema, value) is None:
+        order = _branches_to_try(schema, value)
+        if not any(_may_fit(schema.branches[other], value) for other in order[: order.index(index)]):
+            return value
+    name = schema.branches[index].name or schema.branches[index].kind
+    if any(_may_fit(branch, {name: value}) for branch in schema.branches):
+        return {"@type": name, "value": value}
+    return {name: value}
+
+
+def _typed_branch(schema: AvroType, value: Any) -> int | None:
+    is_typed = isinstance(value, dict) and value.keys() == {"@type", "value"}
+    return _branch_named(schema, value["@type"]) if is_typed else None
+
+
+def _branch_named(schema: AvroType, name: Any) -> int | None:
+    return next((index for index, each in enumerate(schema.branches) if name == (each.name or each.kind)), None)
+
+
+def _branches_to_try(schema: AvroType, value: Any) -> list[int]:
+    """The indexes of a union's branches.
+
+    They are in the schema's order, but those that would change a number come last."""
+    branches = schema.branches
+    indexes = [index for index, each in enumerate(branches) if each.kind != "null" or value is None]
+    if len(indexes) > 1 and _is_number(value):
+        indexes.sort(key=lambda index: _change(branches[index].kind, value))
+    return indexes
+
+
+def _change(kind: str, number: float) -> int:
+    """0 if this kind keeps the number, 1 if it makes a whole number a fraction, more if it rounds."""
+    if kind not in ("float", "double") or number != number:
+        return 0
+    with suppress(OverflowError, InvalidOperation):
+        stored = struct.unpack("<f", struct.pack("<f", float(number)))[0] if kind == "float" else float(number)
+        if Decimal(repr(stored)) == Decimal(str(number)):
+            return int(isinstance(number, int))
+    return 3 if kind == "float" else 2
+
+
+def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) -> bool:
+    """False only if `_write` refuses the value. What lies deeper than `levels` is taken to fit."""
+    if not levels:
+        return True
+    if schema.kind == "union":
+        if _typed_branch(schema, value) is not None:
+            return True
+        if isinstance(value, dict) and len(value) == 1 and _branch_named(schema, *value) is not None:
+            return True
+        return any(_may_fit(schema.branches[each], value, levels) for each in _branches_to_try(schema, value))
+    if schema.items is not None:
+        if not isinstance(value, list if schema.kind == "array" else dict):
+            return False
+        items = value.values() if isinstance(value, dict) else value
+        return all(_may_fit(schema.items, each, levels - 1) for each in items)
+    if schema.kind in ("record", "error"):
+        if not isinstance(value, dict) or not value.keys() <= {each.name for each in schema.fields}:
+            return False
+        return all(
+            _may_fit(each.type, value[each.name], levels - 1) if each.name in value else each.has_default
+            for each in schema.fields
+        )
+    if isinstance(value, dict | list):
+        return is_duration(schema)
+    try:
+        _write(bytearray(), schema, value, "")
+    except ValueError:
+        return False
+    return True
+
+
+def _stored_number(schema: AvroType, value: Any) -> Any:
+    """The number that Avro stores for a date or time. Other values are returned unchanged."""
+    logical = str(schema.properties.get("logicalType", ""))
+    if not isinstance(value, str) or not logical:
+        return value
+    kind, _, unit = logical.removeprefix("local-").rpartition("-")
+    try:
+        if logical == "date":
+            return date.fromisoformat(value).toordinal() - _EPOCH.toordinal()
+        if kind == "time" and unit in _UNITS:
+            moment = datetime.combine(_EPOCH, time.fromisoformat(value), UTC)
+        elif kind == "timestamp" and unit in _UNITS:
+            moment = datetime.fromisoformat(value)
+            moment = moment if moment.tzinfo else moment.replace(tzinfo=UTC)
+        else:
+            return value
+    except ValueError:
+        return value
+    return (moment - _EPOCH) // _MICROSECOND // _UNITS[unit]
+
+
+def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
+    """The bytes that Avro stores for a value.
+
+    As in Avro's own JSON, each character of a text is a byte. None if that is impossible."""
+    logical = schema.properties.get("logicalType")
+    if logical == "decimal":
+        with suppress(InvalidOperation):
+            return _decimal_bytes(schema, Decimal(str(value)))
+    if is_duration(schema) and isinstance(value, dict) and value.keys() == set(DURATION_PARTS):
+        with suppress(struct.error):
+            return DURATION.pack(*[value[part] for part in DURATION_PARTS])
+    if not isinstance(value, str):
+        return None
+    try:
+        if logical == "uuid" and schema.kind == "fixed" and len(value) != schema.size:
+            return UUID(value).bytes
+        data = value.encode("latin-1")
+    except ValueError:
+        return None
+    if logical == "decimal" and abs(int.from_bytes(data, "big", signed=True)) >= 10 ** _precision(schema):
+        return None  # probably a mistyped number, such as "12,50"
+    return data
+
+
+def is_duration(schema: AvroType) -> bool:
+    return schema.size == DURATION.size and schema.properties.get("logicalType") == "duration"
+
+
+def _decimal_bytes(schema: AvroType, number: Decimal) -> bytes | None:
+    """A decimal number as Avro stores it. None if it has more digits than the type."""
+    scaled = number.scaleb(_scale(schema), _EXACT)
+    if not scaled.is_finite() or scaled != scaled.to_integral_value(context=_EXACT):
+        return None
+    if (scaled and scaled.adjusted() >= _precision(schema)) or (number and not scaled):
+        return None
+    digits = int(scaled)
+    try:
+        size = schema.size if schema.kind == "fixed" else (digits.bit_length() + 8) // 8
+        return digits.to_bytes(size, "big", signed=True)
+    except OverflowError:
+        return None
+
+
+def decimal_text(schema: AvroType, data: bytes) -> str:
+    """The inverse of `_decimal_bytes`. Raises ValueError if the scale is no number."""
+    return str(Decimal(int.from_bytes(data, "big", signed=True)).scaleb(-_scale(schema), _EXACT))
+
+
+def _precision(schema: AvroType) -> int:
+    """The number of digits of a decimal type, including those after the point."""
+    precision = schema.properties.get("precision")
+    return precision if isinstance(precision, int) and 0 < precision < DECIMAL_DIGITS_MAX else DECIMAL_DIGITS_MAX
+
+
+def _scale(schema: AvroType) -> int:
+    """The number of digits after the point."""
+    return int(str(schema.properties.get("scale") or 0))
+
+
+def _is_number(value: Any) -> bool:
+    return isinstance(value, int | float | Decimal) and not isinstance(value, bool)
+
+
+def _inside(place: str, name: str) -> str:
+    return f"{place}.{name}" if place else name
+
+
+def _unfit(schema: AvroType, value: Any, place: str) -> ValueError:
+    types = (schema.branches or [schema])[:NAMES_IN_ERRORS_MAX]
+    kinds = " or ".join(str(each.name or each.properties.get("logicalType") or each.kind) for each in types)
+    forms = "; or ".join(dict.fromkeys(map(_form, types)))
+    text = json.dumps(value) if value is None or isinstance(value, bool) else str(value)
+    where = f" in the field {place!r}" if place else ""
+    return ValueError(f"{text[:TEXT_IN_ERRORS_MAX]!r}{where} is not of the type {kinds}: use {forms}")
+
+
+def _form(schema: AvroType) -> str:
+    """What to type for a value of this type."""
+    logical = str(schema.properties.get("logicalType"))
+    match schema.kind:
+        case "int" | "long" if logical in _TIME_FORMS:
+            return _TIME_FORMS[logical]
+        case "bytes" | "fixed" if logical == "decimal":
+            precision, scale = _precision(schema), _scale(schema)
+            digits = f"{precision - scale} digits before the point and {scale} after it"
+            return f"a number with at most {digits} (precision {precision}, scale {scale})"
+        case "string" | "fixed" if logical == "uuid":
+            return 'a UUID such as "123e4567-e89b-12d3-a456-426614174000"'
+        case "fixed" if is_duration(schema):
+            return 'months, days and milliseconds, such as {"months": 0, "days": 1, "milliseconds": 0}'
+        case "fixed":
+            return rf"a text of exactly {schema.size} characters from \u0000 to \u00ff, one for each byte"
+        case "enum":
+            return f"one of the symbols {_listed(schema.symbols)}"
+        case "record" | "error":
+            return f"an object with the fields {_listed([field.name for field in schema.fields])}"
+    return _FORMS.get(schema.kind, "another schema, because this union is empty")
+
+
+def _listed(names: list[str]) -> str:
+    more = len(names) - NAMES_IN_ERRORS_MAX
+    return (", ".join(names[:NAMES_IN_ERRORS_MAX]) or "(none)") + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,176 @@
+"""The HTTP server of the registry, for clients, and the API for other nodes.
+
+If clients of the cluster have to log in, they do it here as well (HTTP Basic). They need the permission to read the
+topic `_schemas`, and to write to it for changes. On a loopback address, the server refuses the requests that web pages
+from elsewhere make a browser send.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+from millstream import __version__
+from millstream.broker.config import clients_need_login, host_and_port, is_loopback
+from millstream.broker.extensions.schemas.errors import RegistryError
+from millstream.broker.extensions.schemas.registry import (
+    FORWARD_VERSION,
+    RegistryResponse,
+    SchemaRegistry,
+    error_response,
+)
+from millstream.broker.extensions.schemas.routes import RegistryRequest
+from millstream.broker.handlers.api_versions import with_apis
+from millstream.broker.metadata import SCHEMAS
+from millstream.broker.network import Api
+from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse, is_expected_host, is_same_site
+from millstream.broker.network.http_server import HttpServer, cannot_listen
+from millstream.broker.request import RequestContext
+from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC
+from millstream.broker.services import Services
+from millstream.broker.services.access import require
+from millstream.broker.services.http_logins import HttpLogins
+from millstream.protocol.api_keys import PrivateApiKey
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse
+
+if TYPE_CHECKING:
+    import ssl
+
+logger = logging.getLogger(__name__)
+
+# Many producers may start at the same time.
+CONNECTIONS_MAX = 512
+BODY_BYTES_MAX = 2 * 1024 * 1024
+MEDIA_TYPES = ("application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json")
+# A body without a type is taken for JSON, too.
+BODY_TYPES = ("", "application/octet-stream", *MEDIA_TYPES)
+# The name of a group of registries. Confluent's registry has the same default.
+GROUP = "schema-registry"
+
+
+class RegistryPort:
+    def __init__(self, registry: SchemaRegistry, services: Services) -> None:
+        self._registry = registry
+        self._services = services
+        is_needed = clients_need_login(services.config.authorizer_class_name, services.config.listeners)
+        self._logins = HttpLogins(services, "schema-registry", is_needed=is_needed)
+        self._server = HttpServer(
+            self._answer,
+            connections_max=CONNECTIONS_MAX,
+            body_bytes_max=BODY_BYTES_MAX,
+            error_content=lambda status, reason: {"error_code": status.value, "message": reason},
+        )
+        self._host = ""
+        self.url = ""
+
+    async def start(self, host: str, port: int, tls: ssl.SSLContext | None) -> None:
+        """Begin to listen. Raises OSError with an explanation for the user."""
+        try:
+            bound = await self._server.start(host, port, tls)
+        except OSError as error:
+            settings = "schema.registry.port or schema.registry.host"
+            raise cannot_listen(error, "the schema registry", host, port, settings) from error
+        self._host = host
+        self.url = f"{'http' if tls is None else 'https'}://{host_and_port(host, bound)}"
+        logger.info("the schema registry is at %s", self.url)
+
+    def stop(self) -> None:
+        self._server.stop()
+
+    async def _answer(self, request: HttpRequest) -> HttpResponse:
+        self._refuse_other_sites(request)
+        forwarded = RegistryRequest(request.method, request.path, request.query_text, request.body)
+        if request.body and _media_type(request.headers.get("content-type", "")) not in BODY_TYPES:
+            answered = error_response(RegistryError(415, "HTTP 415 Unsupported Media Type"))
+        elif refusal := await self._refusal(request, forwarded):
+            answered = error_response(refusal)
+        elif request.method == "GET" and (own := server_metadata(request.path, self._services.cluster_id)) is not None:
+            answered = RegistryResponse(200, json.dumps(own).encode())
+        else:
+            answered = await self._registry.answer(forwarded)
+            if answered.status == HTTPStatus.NOT_FOUND and self._may_be_copied(forwarded):
+                await self._copy_new_schemas()
+                answered = await self._registry.answer(forwarded)
+        media_type = _response_type(request.headers.get("accept", ""))
+        return HttpResponse(answered.content, media_type, HTTPStatus(answered.status))
+
+    def _may_be_copied(self, request: RegistryRequest) -> bool:
+        """Whether a mirror may not have copied this schema yet, although records with its id are here."""
+        return (
+            request.method == "GET"
+            and request.segments[:2] == ["schemas", "ids"]
+            and bool(self._services.metadata.image.mirrors)
+        )
+
+    async def _copy_new_schemas(self) -> None:
+        import msgspec
+
+        from millstream.broker.client.mirrors import CopySchemas
+
+        with suppress(KafkaError):  # then the schema is not here
+            await self._services.mirrors(msgspec.json.encode(CopySchemas()))
+
+    async def _refusal(self, request: HttpRequest, forwarded: RegistryRequest) -> RegistryError | None:
+        """The error for a client without the permission. Raises HttpError for one that has not logged in."""
+        context = RequestContext(PrivateApiKey.SCHEMA_REGISTRY, 0, 0, await self._logins.session(request))
+        try:
+            require(self._services, context, WRITE_TOPIC if forwarded.is_change else READ_TOPIC, SCHEMAS)
+        except KafkaError as error:
+            return RegistryError(40301, error.message)
+        return None
+
+    def _refuse_other_sites(self, request: HttpRequest) -> None:
+        host = request.headers.get("host", "")
+        # Browsers always name the host. Simple clients with HTTP/1.0 do not.
+        if host and is_loopback(self._host) and not is_expected_host(host, self._host):
+            raise HttpError(HTTPStatus.FORBIDDEN, "use localhost or the IP address of this node")
+        if not is_same_site(host, request.headers.get("origin")):
+            raise HttpError(HTTPStatus.FORBIDDEN, "web pages from elsewhere may not use the registry")
+
+
+def _media_type(text: str) -> str:
+    return text.partition(";")[0].strip().lower()
+
+
+def _response_type(accept: str) -> str:
+    """The type that the client prefers, among those that it accepts."""
+    accepted = [_media_type(each) for each in accept.split(",")]
+    return next((each for each in MEDIA_TYPES if each in accepted), MEDIA_TYPES[0])
+
+
+def server_metadata(path: str, cluster_id: str) -> Any:
+    """What the registry says about itself, at `/v1/metadata`. Each node answers, without the leader.
+
+    Returns the JSON for a GET request, or None if this is another address."""
+    match path.strip("/").split("/"):
+        case ["v1", "metadata", "id"]:
+            clusters = {"kafka-cluster": cluster_id, "schema-registry-cluster": GROUP}
+            return {"scope": {"path": [], "clusters": clusters}}
+        case ["v1", "metadata", "version"]:
+            return {"version": __version__, "commitId": "unknown"}
+        case ["v1", "metadata", "deployment"]:
+            return {"attributes": []}
+    return None
+
+
+def with_registry(apis: Mapping[int, Api], registry: SchemaRegistry) -> dict[int, Api]:
+    """The APIs of a listener, and SchemaRegistry. With it, nodes forward requests to the leader of `_schemas`."""
+
+    async def handle(
+        services: Services, context: RequestContext, request: SchemaRegistryRequest
+    ) -> SchemaRegistryResponse:
+        require(services, context, CLUSTER_ACTION)
+        return await registry.answer_forwarded(request)
+
+    api = Api(
+        key=PrivateApiKey.SCHEMA_REGISTRY,
+        min_version=FORWARD_VERSION,
+        max_version=FORWARD_VERSION,
+        handle=handle,
+    )
+    return with_apis(apis, api)

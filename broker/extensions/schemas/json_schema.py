@@ -1,0 +1,117 @@
+"""JSON schemas: validation, the canonical text, and a model for compatibility checks.
+
+The canonical text only lacks white space: the order of the keys counts. The model is that of the library that
+Confluent's registry uses. A schema has one kind. One with several, such as `enum` beside `type`, is a combination
+(`allOf`) of them.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from jsonschema import FormatChecker
+from jsonschema.exceptions import SchemaError
+from jsonschema.validators import Draft7Validator, validator_for
+
+from millstream.broker.extensions.schemas.json_references import check_references, entered, followed, scope_of
+from millstream.broker.extensions.schemas.json_text import read_json, sorted_keys, write_json
+
+# Keywords that show the kind of a schema without a `type`.
+_KEYWORDS = {
+    "string": {"minLength", "maxLength", "pattern", "format"},
+    "array": {"items", "additionalItems", "prefixItems", "minItems", "maxItems", "uniqueItems", "contains"},
+    "object": {
+        "properties", "required", "minProperties", "maxProperties", "dependencies", "dependentRequired",
+        "dependentSchemas", "patternProperties", "additionalProperties", "propertyNames",
+    },
+    "number": {"minimum", "maximum", "minimumExclusive", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"},
+}  # fmt: skip
+# Patterns that are valid in JavaScript may not be valid in Python.
+_NO_FORMATS = FormatChecker(())
+_EMPTY: Mapping[str, Any] = {}
+_CRITERIA = ("allOf", "anyOf", "oneOf")
+
+
+@dataclass(slots=True, eq=False)
+class JsonType:
+    """The model of a JSON schema, or of a part of one.
+
+    `kind` is any, never, enum, const, not, combined, or a type of JSON. `node` has the keywords.
+
+    `type` is the value of `type`, which is `integer` for some numbers.
+
+    `parts` are the schemas that a combination consists of, and `criterion` is allOf, anyOf or oneOf.
+    """
+
+    kind: str
+    node: Mapping[str, Any] = field(default_factory=lambda: _EMPTY)
+    type: str = ""
+    criterion: str = ""
+    parts: list[Any] = field(default_factory=list)
+    scope: Any = None
+
+
+@dataclass(frozen=True, slots=True)
+class JsonSchema:
+    """A parsed JSON schema. `scope` resolves the references in `content`."""
+
+    content: Any
+    text: str
+    scope: Any
+
+    def is_same(self, other: JsonSchema) -> bool:
+        return self.text == other.text
+
+    def in_format(self, name: str) -> str | None:
+        return None
+
+
+def parse_json_schema(text: str, references: Mapping[str, str], *, is_new: bool, normalize: bool) -> JsonSchema:
+    """Parse a JSON schema. `references` are the texts of the referenced schemas by name.
+
+    Only new schemas are checked. Raises ValueError with the reason, or RecursionError."""
+    content = read_json(text)
+    if not isinstance(content, dict | bool):
+        raise ValueError("a JSON schema is an object, true or false")
+    if is_new:
+        plain = json.loads(text)
+        try:
+            validator_for(plain, default=Draft7Validator).check_schema(plain, format_checker=_NO_FORMATS)
+        except SchemaError as error:
+            raise ValueError(f"{error.message} (at {error.json_path})") from None
+    scope = scope_of(content, {name: read_json(reference) for name, reference in references.items()})
+    if is_new:
+        check_references(content, scope)
+    return JsonSchema(content, write_json(sorted_keys(content) if normalize else content), scope)
+
+
+def model_of(content: Any, scope: Any) -> JsonType:
+    """The model of a schema or of a part of one. Raises ValueError for a reference that cannot be resolved."""
+    content, scope = followed(content, entered(content, scope))
+    if not isinstance(content, dict):
+        return JsonType("never" if content is False else "any")
+    parts = _parts(content, scope)
+    if not parts:
+        return JsonType("any", content, scope=scope)
+    return parts[0] if len(parts) == 1 else JsonType("combined", content, "", "allOf", parts, scope)
+
+
+def _parts(node: Mapping[str, Any], scope: Any) -> list[JsonType]:
+    parts = [JsonType(kind, node, scope=scope) for kind in ("enum", "const", "not") if kind in node]
+    parts += [JsonType("combined", node, "", key, list(node[key]), scope) for key in _CRITERIA if key in node]
+    types = node.get("type")
+    if isinstance(types, str):
+        parts.append(_typed(types, node, scope))
+    elif isinstance(types, list):
+        parts.append(JsonType("combined", node, "", "anyOf", [_typed(each, node, scope) for each in types], scope))
+    else:
+        parts += [JsonType(kind, node, scope=scope) for kind, keywords in _KEYWORDS.items() if keywords & node.keys()]
+    return parts
+
+
+def _typed(name: str, node: Mapping[str, Any], scope: Any) -> JsonType:
+    # JSON Schema's `integer` is a number with one more limit, so it is compared as a number.
+    return JsonType("number" if name == "integer" else name, node, name, scope=scope)

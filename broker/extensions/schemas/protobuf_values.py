@@ -1,0 +1,288 @@
+"""Protobuf messages as JSON and back, in Protobuf's own JSON mapping.
+
+A schema can have several messages. JSON belongs to the first one if that has all of its fields. Otherwise it belongs to
+the only message that is printed with these fields. Where this does not tell the message, `"@type"` names it.
+
+The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
+value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from decimal import Decimal
+from functools import lru_cache
+from importlib import import_module
+from typing import Any, NamedTuple
+
+from google.protobuf import json_format
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from google.protobuf.descriptor_pool import DescriptorPool
+from google.protobuf.message import DecodeError, EncodeError
+from google.protobuf.message_factory import GetMessageClass
+
+from millstream.broker.extensions.schemas.protobuf_schema import decode_descriptor, parse_protobuf
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.records.varint import encode_varint, read_varint
+
+TYPE = "@type"
+BUILT_IN_FILES_MAX = 100
+NAMES_IN_ERRORS_MAX = 20
+_GOOGLE_FILE = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
+# An Any can contain their types although the schema does not import them.
+_IN_ANY = [f"google/protobuf/{name}.proto" for name in ("duration", "empty", "struct", "timestamp", "wrappers")]
+_ANY = frozenset({"google.protobuf.Any"})
+_LIMITED = frozenset({"google.protobuf.Timestamp", "google.protobuf.Duration", "google.protobuf.FieldMask"})
+# The types that are ordinary messages, in the order in which reading and writing try them.
+_FORMS = (frozenset[str](), _ANY, _LIMITED, _ANY | _LIMITED)
+_JSON_ERRORS = (json_format.Error, DecodeError, TypeError, ValueError, OverflowError)
+# The largest float as the mapping prints it. That is a little too large for the same package to read it as a number.
+_FLOAT_MAX = 3.4028235e38
+
+# The index of a message in the file, then in each message around it.
+Place = tuple[int, ...]
+
+
+class _Message(NamedTuple):
+    """One message type of a schema.
+
+    `names` are all that JSON can use for its fields. `printed` are the fields that its JSON always has.
+
+    The entry of a map counts for `place`, as in a descriptor. It does not for `place_in_text`, as in a .proto file."""
+
+    name: str
+    place: Place
+    place_in_text: Place
+    names: frozenset[str]
+    printed: frozenset[str]
+
+
+class ProtobufValues:
+    """Reads and writes the values of one Protobuf schema.
+
+    `text` and `references` are all descriptors in Base64, or all .proto files. Raises ValueError."""
+
+    def __init__(self, text: str, references: Mapping[str, str]) -> None:
+        self._files, main = _files_of(text, references)
+        self._pools: dict[frozenset[str], Any] = {}
+        try:
+            pool = self._pool(_FORMS[0])
+        except TypeError as error:
+            raise ValueError(str(error)) from None
+        types = pool.FindFileByName(main.name).message_types_by_name
+        self._messages = list(_messages([types[each.name] for each in main.message_type], (), ()))
+        if not self._messages:
+            raise ValueError("it has no message")
+        self._by_place = {each.place: each for each in self._messages}
+        self._by_place_in_text = {each.place_in_text: each for each in self._messages}
+
+    def read(self, payload: bytes) -> tuple[Any, bool]:
+        """The value for JSON, and whether it has all fields of the data. Raises ValueError."""
+        message, data = self._message_at(payload)
+        for form in _FORMS:
+            try:
+                parsed = self._class(message, form).FromString(data)
+            except DecodeError:
+                raise ValueError("are cut off, or were not written with it") from None
+            try:
+                # proto3 does not write fields that are 0, false or empty, but readers get these values.
+                value = json_format.MessageToDict(
+                    parsed,
+                    preserving_proto_field_name=True,
+                    always_print_fields_with_no_presence=True,
+                    descriptor_pool=self._pool(form),
+                )
+            except _JSON_ERRORS:
+                continue
+            if isinstance(value, dict) and self._implied(value) is not message:
+                value = {TYPE: message.name, **value}
+            return value, _is_complete(parsed)
+        raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
+
+    def write(self, value: Any) -> tuple[bytes, bytes]:
+        """The place of the message, and its bytes. Raises ValueError."""
+        if not isinstance(value, dict):
+            raise ValueError("a message is an object")
+        fields = _exact(value)
+        message = self._take_message(fields)
+        advice = ""
+        if message is None:
+            message = self._messages[0]
+            advice = f'. For another message of the schema, add "{TYPE}"' if len(self._messages) > 1 else ""
+        failures: list[str] = []
+        for form in _FORMS:
+            try:
+                parsed = json_format.ParseDict(fields, self._class(message, form)(), descriptor_pool=self._pool(form))
+                return _place_bytes(message.place), bytes(parsed.SerializeToString(deterministic=True))
+            except (*_JSON_ERRORS, EncodeError) as error:
+                failures.append(str(error))
+            # The package does not check these cases, and fails while it uses them.
+            except (AttributeError, KeyError):
+                failures.append(f'an Any needs a text in "{TYPE}", and "value" for a type of google.protobuf')
+            except SystemError:
+                failures.append("a name is not UTF-8 text")
+        raise ValueError(f"{failures[0]}{advice}")
+
+    def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
+        """Whether the value is the same message in both schemas. It must fit both."""
+        own, other = [each._take_message(dict(value)) or each._messages[0] for each in (self, former)]
+        return own.name == other.name
+
+    def _take_message(self, fields: dict[str, Any]) -> _Message | None:
+        """The message of a value. Removes its name from the fields."""
+        # A field can have this name in JSON, too.
+        is_named = TYPE in fields and TYPE not in self._messages[0].names
+        return self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
+
+    def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
+        """The message type that a payload names, and the bytes of the message.
+
+        Serializers count nested messages in two ways, so the data decides between them."""
+        place = []
+        try:
+            count, position = read_varint(payload, 0)
+            for _ in range(count):
+                index, position = read_varint(payload, position)
+                place.append(index)
+        except (IndexError, KafkaError):
+            raise ValueError("are cut off, or were not written with it") from None
+        wanted, data = tuple(place) or (0,), payload[position:]
+        found = [places[wanted] for places in (self._by_place, self._by_place_in_text) if wanted in places]
+        if not found or count < 0:
+            raise ValueError("belong to a message that it does not have")
+        if found[0] is found[-1]:
+            return found[0], data
+        return next((each for each in found if self._describes(each, data)), found[0]), data
+
+    def _describes(self, message: _Message, data: bytes) -> bool:
+        try:
+            return _is_complete(self._class(message, _FORMS[0]).FromString(data))
+        except DecodeError:
+            return False
+
+    def _implied(self, value: Mapping[str, Any]) -> _Message | None:
+        """The message of a value that does not name one."""
+        names = {name for name in value if not name.startswith("[")}  # without extensions
+        if names <= self._messages[0].names:
+            return self._messages[0]
+        fitting = [each for each in self._messages if each.printed <= names <= each.names]
+        return fitting[0] if len(fitting) == 1 else None
+
+    def _named(self, name: Any) -> _Message:
+        """The message type with this name. Also accepts the address that an Any has."""
+        wanted = str(name).rpartition("/")[2]
+        for each in self._messages:
+            if each.name == wanted:
+                return each
+        names = ", ".join([each.name for each in self._messages[:NAMES_IN_ERRORS_MAX]])
+        raise ValueError(f'"{TYPE}" must be one of its messages: {names}')
+
+    def _class(self, message: _Message, form: frozenset[str]) -> Any:
+        return GetMessageClass(self._pool(form).FindMessageTypeByName(_renamed(message.name, form)))
+
+    def _pool(self, form: frozenset[str]) -> Any:
+        if form not in self._pools:
+            pool = DescriptorPool()
+            for file in self._files.values():
+                pool.Add(_with_ordinary(file, form))
+            if "google/protobuf/any.proto" in self._files:
+                for name in _IN_ANY:
+                    if name not in self._files:
+                        with suppress(TypeError):  # the schema has these types in another file
+                            pool.Add(_built_in(name))
+            self._pools[form] = pool
+        return self._pools[form]
+
+
+def _files_of(text: str, references: Mapping[str, str]) -> tuple[dict[str, Any], Any]:
+    """The descriptors by name, each one after its imports. Also that of the schema itself."""
+    main = decode_descriptor(text)
+    if main is None:
+        compiled = parse_protobuf(text, references)
+        return dict(compiled.files), compiled.file
+    files: dict[str, Any] = {}
+    begun = set()
+
+    def add(file: Any) -> None:
+        begun.add(file.name)
+        for name in file.dependency:
+            if name not in begun:
+                imported = decode_descriptor(references[name]) if name in references else _built_in(name)
+                if imported is None:
+                    raise ValueError(f"the registry did not send {name} as a descriptor")
+                imported.name = name
+                add(imported)
+        files[file.name] = file
+
+    while main.name in references or not main.name:
+        main.name += "_"
+    add(main)
+    return files, main
+
+
+@lru_cache(maxsize=BUILT_IN_FILES_MAX)
+def _built_in(name: str) -> Any:
+    """The descriptor of a file that schemas import without a reference. Raises ValueError."""
+    if google := _GOOGLE_FILE.fullmatch(name):
+        with suppress(ImportError):
+            module = import_module(f"google.{google[1]}.{google[2]}_pb2")
+            return FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
+    return parse_protobuf(f'syntax = "proto3"; import "{name}";', {}).files[name]
+
+
+def _with_ordinary(file: Any, form: frozenset[str]) -> Any:
+    """A copy in which these types have other names, so that the JSON mapping does not know them."""
+    copy = FileDescriptorProto.FromString(file.SerializeToString())
+    for message in copy.message_type:
+        message.name = _renamed(f"{copy.package}.{message.name}", form).rpartition(".")[2]
+    fields, pending = list(copy.extension), list(copy.message_type)
+    while pending:
+        message = pending.pop()
+        fields += [*message.field, *message.extension]
+        pending += message.nested_type
+    for field in fields:
+        if field.type_name:
+            field.type_name = _renamed(field.type_name, form)
+    copy.ClearField("service")  # they can name these types, too
+    return copy
+
+
+def _renamed(name: str, form: frozenset[str]) -> str:
+    return f"{name}Fields" if name.removeprefix(".") in form else name
+
+
+def _messages(descriptors: Iterable[Any], around: Place, around_in_text: Place) -> Iterator[_Message]:
+    declared = [(index, each) for index, each in enumerate(descriptors) if not each.GetOptions().map_entry]
+    for index_in_text, (index, each) in enumerate(declared):
+        names = frozenset(name for field in each.fields for name in (field.name, field.json_name))
+        printed = frozenset(field.name for field in each.fields if not field.has_presence)
+        places = (*around, index), (*around_in_text, index_in_text)
+        yield _Message(each.full_name, *places, names, printed)
+        yield from _messages(each.nested_types, *places)
+
+
+def _is_complete(parsed: Any) -> bool:
+    """Whether its message has all fields of the data. Removes the others."""
+    size = len(parsed.SerializePartialToString())
+    parsed.DiscardUnknownFields()
+    return size == len(parsed.SerializePartialToString())
+
+
+def _place_bytes(place: Place) -> bytes:
+    return b"\0" if place == (0,) else b"".join(map(encode_varint, (len(place), *place)))
+
+
+def _exact(value: Any) -> Any:
+    """The same value with numbers in a form that the JSON mapping reads without a change."""
+    if isinstance(value, dict):
+        return {name: _exact(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [_exact(each) for each in value]
+    if isinstance(value, float) and 2**53 <= abs(value) <= 2**64:
+        number = Decimal(str(value))
+        return int(number) if number == int(number) else value
+    if isinstance(value, float) and abs(value) == _FLOAT_MAX:
+        return int(value)  # only floats are compared with the limit
+    return value

@@ -1,0 +1,229 @@
+"""Lines as records: a value, a key and a value, or JSON as `millstream consume --json` prints it."""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import json
+from collections.abc import Callable, Sequence
+from enum import StrEnum
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from millstream.broker.client.exact_json import read_number
+from millstream.broker.client.producer import InvalidRecord
+from millstream.broker.config.text_files import parse_json
+from millstream.broker.extensions.schemas.value_framing import Side, framed, schema_header, with_schema_header
+from millstream.broker.times import looks_like_seconds
+from millstream.protocol.records import Header
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.schemas.value_encoding import Encoder
+
+INTEGER_MAX = 2**63 - 1
+FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
+HEADER_FIELDS = {"key", "value", "value_base64"}
+ONE_LINE_EACH = (
+    "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
+)
+
+
+class InputFormat(StrEnum):
+    VALUE = "value"
+    JSON = "json"
+
+
+class InputRecord(NamedTuple):
+    """The record that one line describes. `partition` and `timestamp` are None if the producer chooses them."""
+
+    key: bytes | None
+    value: bytes | None
+    headers: Sequence[Header] = ()
+    partition: int | None = None
+    timestamp: int | None = None
+
+
+class Encoders(NamedTuple):
+    """The encoders that write keys and values with a schema. None leaves the text as it is."""
+
+    key: Encoder | None = None
+    value: Encoder | None = None
+
+
+# Returns None for a line without a record. Raises InvalidRecord.
+LineParser = Callable[[bytes], InputRecord | None]
+NO_SCHEMAS = Encoders()
+
+
+def line_parser(
+    kind: InputFormat,
+    *,
+    key_separator: str | None,
+    tombstones: bool,
+    encoders: Encoders = NO_SCHEMAS,
+    key: str | None = None,
+) -> LineParser:
+    """A function that reads one line. Only VALUE uses the others. `key` is that of lines without a separator."""
+    if kind is InputFormat.JSON:
+        return partial(_parse_record, encoders)
+    separator = None if key_separator is None else key_separator.encode("utf-8", "surrogateescape")
+    fixed_key = None if key is None else key.encode("utf-8", "surrogateescape")
+
+    def parse(line: bytes) -> InputRecord | None:
+        if separator is not None and separator not in line and not line.strip():
+            return None
+        is_tombstone = tombstones and not line
+        if separator is None and not line.strip() and not is_tombstone and not _has_text_values(encoders):
+            return None
+        own_key, value = _split(line, separator)
+        key_bytes = _encoded(encoders.key, fixed_key if separator is None else own_key)
+        return InputRecord(key_bytes, None if tombstones and not value else _encoded(encoders.value, value))
+
+    return parse
+
+
+def _has_text_values(encoders: Encoders) -> bool:
+    """Whether a blank line is a value."""
+    return encoders.value is None or encoders.value.is_for_text
+
+
+def _split(line: bytes, separator: bytes | None) -> tuple[bytes | None, bytes]:
+    if separator is None:
+        return None, line
+    key, found, value = line.partition(separator)
+    if not found:
+        raise InvalidRecord(f"it has no key separator {separator.decode(errors='replace')!r}")
+    return key, value
+
+
+def _encoded(encoder: Encoder | None, data: bytes | None) -> bytes | None:
+    """Encode a key or value with its schema, if it has one. `data` is JSON, or a text without quotation marks."""
+    if encoder is None or data is None:
+        return data
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:
+        raise InvalidRecord("it is not UTF-8 text, which a value with a schema needs") from None
+    try:
+        return encoder.encode_text(text).with_prefix()
+    except ValueError as error:
+        raise InvalidRecord(str(error)) from None
+
+
+def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
+    line = line.removeprefix(codecs.BOM_UTF8)  # files that were joined have one in each part
+    if not line.strip():
+        return None
+    try:
+        fields = parse_json(line.decode("utf-8", "surrogateescape"), read_number)
+        if isinstance(fields, list):
+            raise InvalidRecord(ONE_LINE_EACH)
+        if not isinstance(fields, dict) or not fields.keys() & {"value", "value_base64"}:
+            raise ValueError('it needs the field "value" or "value_base64"')
+        _check_names(fields)
+        headers = _headers(fields.get("headers") or [])
+        key, headers = _side(fields, "key", encoders.key, headers)
+        value, headers = _side(fields, "value", encoders.value, headers)
+        return InputRecord(key, value, headers, _integer(fields, "partition"), _time(fields))
+    except json.JSONDecodeError as error:
+        from millstream.broker.extensions.schemas.value_encoding import json_problem
+
+        is_first_of_several = line.strip() in (b"[", b"{")
+        raise InvalidRecord(ONE_LINE_EACH if is_first_of_several else json_problem(error)) from None
+    except ValueError as error:
+        # Without the line itself: it may be long or secret.
+        raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
+
+
+def _headers(headers: Any) -> list[Header]:
+    if not isinstance(headers, list) or not all(
+        isinstance(each, dict) and isinstance(each.get("key"), str) and each.keys() <= HEADER_FIELDS for each in headers
+    ):
+        raise ValueError('"headers" must be a list such as [{"key": "source", "value": "import"}]')
+    try:
+        "".join([each["key"] for each in headers]).encode("utf-8", "surrogateescape")
+    except UnicodeEncodeError:
+        raise ValueError('a "key" in "headers" is not UTF-8 text') from None
+    return [(each["key"], _bytes(each, "value")) for each in headers]
+
+
+def _check_names(fields: dict[str, Any]) -> None:
+    """Raises ValueError for a known field with capitals.
+
+    Other fields are ignored, but "Key" would silently write a record without a key."""
+    for name in fields:
+        if name not in FIELDS and name.lower() in FIELDS:
+            raise ValueError(f'"{name}" must be written "{name.lower()}"')
+
+
+def _side(
+    fields: dict[str, Any], side: Side, encoder: Encoder | None, headers: list[Header]
+) -> tuple[bytes | None, list[Header]]:
+    """The key or value, and the headers. If one of them names the schema, it then names the one that was used."""
+    value, read_with = fields.get(side), fields.get(f"{side}_schema")
+    # The id alone does not tell: `jq '.value = null'` leaves it in a line that is meant as a tombstone.
+    is_missing = value is None and fields.get(f"{side}_is_encoded_null") is not True
+    if is_missing or f"{side}_base64" in fields:
+        return _bytes(fields, side), headers
+    if encoder is None:
+        if value is None:
+            raise InvalidRecord(f'its {side} is the null of a schema: choose one, or remove "{side}_is_encoded_null"')
+        return _bytes(fields, side), headers
+    if type(read_with) is not int:
+        read_with = None
+        if "offset" in fields and _is_undecoded(value, headers, side):
+            return _bytes(fields, side), headers
+    try:
+        encoded = encoder.encode(value, read_with)
+    except ValueError as error:
+        raise InvalidRecord(str(error)) from None
+    if schema_header(headers, side) is None:
+        return encoded.with_prefix(), headers
+    return encoded.data, with_schema_header(headers, side, encoded.header())
+
+
+def _is_undecoded(value: Any, headers: list[Header], side: Side) -> bool:
+    """Whether these are the bytes of data with a schema, which `consume` prints as text if they are UTF-8."""
+    return isinstance(value, str) and framed(value.encode("utf-8", "replace"), headers, side) is not None
+
+
+def _bytes(fields: dict[str, Any], name: str) -> bytes | None:
+    if f"{name}_base64" in fields:
+        if fields.get(name) is not None:
+            raise ValueError(f'"{name}" and "{name}_base64" are both given')
+        return _decode_base64(fields[f"{name}_base64"], name)
+    text = fields.get(name)
+    if not isinstance(text, str | None):
+        raise ValueError(f'"{name}" must be text or null; write other JSON as text')
+    try:
+        return None if text is None else text.encode()
+    except UnicodeEncodeError:
+        raise ValueError(f'"{name}" is not UTF-8 text') from None
+
+
+def _decode_base64(text: Any, name: str) -> bytes:
+    if not isinstance(text, str):
+        raise ValueError(f'"{name}_base64" must be text')
+    return base64.b64decode(text, validate=True)
+
+
+def _time(fields: dict[str, Any]) -> int | None:
+    """The timestamp. Seconds are refused, because the topic would soon delete a record of 1970.
+
+    A copied record, which has an offset, keeps its timestamp in any case.
+    """
+    time_ms = _integer(fields, "timestamp")
+    if time_ms is not None and "offset" not in fields and looks_like_seconds(time_ms):
+        raise ValueError(f'"timestamp" {time_ms} is in seconds, and milliseconds are expected')
+    return time_ms
+
+
+def _integer(fields: dict[str, Any], name: str) -> int | None:
+    number = fields.get(name)
+    if isinstance(number, float) and number.is_integer():
+        number = int(number)  # spreadsheets and data frames write 3.0
+    if not isinstance(number, int | None) or isinstance(number, bool):
+        raise ValueError(f'"{name}" must be an integer')
+    if number is not None and not -INTEGER_MAX <= number <= INTEGER_MAX:
+        raise ValueError(f'"{name}" is too large')
+    return number

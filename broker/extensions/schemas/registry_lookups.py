@@ -1,0 +1,28 @@
+"""Lets blocking programs use the coroutines of value_schemas.py."""
+
+from __future__ import annotations
+
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+
+T = TypeVar("T")
+
+
+def asking(registry: RegistryClient) -> AskRegistry:
+    async def ask(path: str, query: str) -> Any:
+        return registry.get(f"{path}?{query}" if query else path)
+
+    return ask
+
+
+def result_of(coroutine: Coroutine[Any, Any, T]) -> T:
+    """The result of a coroutine that never waits, because `asking` does not."""
+    try:
+        coroutine.send(None)
+    except StopIteration as finished:
+        result: T = finished.value
+        return result
+    raise AssertionError("the coroutine waits for something")

@@ -1,0 +1,469 @@
+"""The addresses of the REST interface.
+
+`/contexts/:.NAME:` in front of an address chooses a context.
+
+Unlike Confluent's registry:
+- no schema is fetched from the address in a reference, because clients could make the broker send requests to any
+  host. Register it, and list it in `references`.
+- associations are always empty, because a subject needs none: serializers then use its usual name.
+- tags inside a schema cannot be changed or searched, and logical types and the registry of encryption keys are missing.
+  They are for Confluent's data catalog, and for its encryption of fields.
+- the settings `validateFields`, `validateRules`, `validateNewSchemas`, `compatibilityPolicy` and `aliasForDeks` are
+  refused, so that nobody relies on a check that does not happen.
+- the response is JSON, whatever the client accepts, so that a browser can show it. Confluent's registry answers 406.
+- `/v1/metadata/version` has the version of Millstream.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+from urllib.parse import parse_qs, unquote
+
+import msgspec
+
+from millstream.broker.extensions.schemas import deletion, registration, settings
+from millstream.broker.extensions.schemas.errors import (
+    INVALID_SCHEMA,
+    RegistryError,
+    invalid_version,
+    schema_not_found,
+    subject_not_found,
+    version_not_found,
+)
+from millstream.broker.extensions.schemas.parsing import supported_types, with_format
+from millstream.broker.extensions.schemas.records import StoredSchema
+from millstream.broker.extensions.schemas.registration import INT_MAX, LATEST, Outcome, requested_schema
+from millstream.broker.extensions.schemas.state import RegistryState
+from millstream.broker.extensions.schemas.subjects import (
+    DEFAULT_CONTEXT,
+    EVERY_CONTEXT,
+    context_in_path,
+    context_of,
+    normalized,
+    prefix_of,
+    qualified,
+    split,
+)
+
+
+class PlainText(str):
+    """A response that is not JSON: the text of a schema."""
+
+    __slots__ = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RegistryRequest:
+    """An HTTP request to the registry. `query` is the part behind the question mark."""
+
+    method: str
+    path: str
+    query: str = ""
+    body: bytes = b""
+
+    @property
+    def segments(self) -> list[str]:
+        """The parts of the path behind the context."""
+        segments = [unquote(each) for each in self.path.split("/") if each]
+        return segments[2:] if _has_context(segments) else segments
+
+    @property
+    def is_change(self) -> bool:
+        """Whether the request may change the registry."""
+        is_registration = self.method == "POST" and self.segments[:1] == ["subjects"] and len(self.segments) > 2
+        return self.method in ("PUT", "DELETE") or is_registration
+
+    @property
+    def is_fast(self) -> bool:
+        """Whether the response needs no parsing of schemas."""
+        return self.method == "GET" and "format=" not in self.query
+
+
+def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
+    """Route a request, and return its response and records. Raises RegistryError."""
+    path = [unquote(each) for each in request.path.split("/") if each]
+    parameters = parse_qs(request.query, keep_blank_values=True, errors="replace")
+    context = context_in_path(path[1]) if _has_context(path) else DEFAULT_CONTEXT
+    segments = request.segments
+    call = _Call(state, request, parameters, context)
+    allowed = _methods(segments)
+    if allowed and request.method not in allowed:
+        raise RegistryError(405, "HTTP 405 Method Not Allowed")
+    match request.method:
+        case "GET":
+            return Outcome(_get(call, segments))
+        case "POST":
+            return _post(call, segments)
+        case "PUT":
+            return _put(call, segments)
+        case "DELETE":
+            return _delete(call, segments)
+    raise call.not_found()
+
+
+def _methods(segments: list[str]) -> set[str]:
+    """What an address can be used for. Empty for an unknown one."""
+    match segments:
+        case []:
+            return {"GET", "POST"}
+        case ["subjects"] | ["schemas", *_] | ["contexts"]:
+            return {"GET"}
+        case ["subjects", _]:
+            return {"POST", "DELETE"}
+        case ["subjects", _, "versions"]:
+            return {"GET", "POST"}
+        case ["subjects", _, "versions", _]:
+            return {"GET", "DELETE"}
+        case ["subjects", _, "metadata"] | ["subjects", _, "versions", _, "schema" | "referencedby"]:
+            return {"GET"}
+        case ["compatibility", "subjects", _, "versions", *rest] if len(rest) < 2:
+            return {"POST"}
+        case ["config" | "mode", *rest] if len(rest) < 2:
+            return {"GET", "PUT", "DELETE"}
+        case ["contexts", _]:
+            return {"DELETE"}
+    return set()
+
+
+def _has_context(path: list[str]) -> bool:
+    return path[:1] == ["contexts"] and len(path) > 2
+
+
+@dataclass(frozen=True, slots=True)
+class _Call:
+    """A request with its parameters, in a context."""
+
+    state: RegistryState
+    request: RegistryRequest
+    parameters: Mapping[str, list[str]]
+    context: str
+
+    def parameter(self, name: str, default: str = "") -> str:
+        return self.parameters.get(name, [default])[0]
+
+    def flag(self, name: str) -> bool:
+        return self.parameter(name).lower() == "true"
+
+    def scope(self, names: list[str]) -> str:
+        """The subject of settings. Without a name, it is the context."""
+        name = names[0] if names else ""
+        return normalized(name if name.startswith(":.") else prefix_of(self.context) + name)
+
+    def subject(self, name: str) -> str:
+        """The full name of a subject with schemas. `name` can be its alias."""
+        subject = self.scope([name])
+        alias = self.state.configs.get(subject, {}).get("alias") if name else None
+        return normalized(qualified(alias, subject)) if alias else subject
+
+    def not_found(self) -> RegistryError:
+        return RegistryError(404, f"HTTP 404 Not Found: {self.request.method} {self.request.path} is not served")
+
+    @property
+    def body(self) -> Mapping[str, Any]:
+        if self.request.body.strip() in (b"", b"null"):
+            raise RegistryError(422, "the request must not be null")
+        try:
+            content = json.loads(self.request.body)
+            if b"\\u" in self.request.body:
+                json.dumps(content, ensure_ascii=False).encode()  # fails for single surrogates
+        except (ValueError, RecursionError) as error:
+            raise RegistryError(400, f"the request has no valid JSON: {error}") from None
+        if not isinstance(content, dict):
+            raise RegistryError(400, "the request must be a JSON object")
+        return content
+
+    def schema(self, subject: str) -> StoredSchema:
+        """The schema in the body."""
+        try:
+            return requested_schema(subject, self.body)
+        except (KeyError, TypeError, ValueError, AttributeError, msgspec.ValidationError) as error:
+            raise RegistryError(400, f"the request has no valid schema: {error!r}") from None
+
+    def page(self, items: Iterable[Any]) -> list[Any]:
+        """The part of a list that `offset` and `limit` choose."""
+        first, limit = self._number("offset", 0), self._number("limit", -1)
+        return list(items)[first : first + limit if limit > 0 else None]
+
+    def _number(self, name: str, default: int) -> int:
+        try:
+            return max(int(self.parameter(name, str(default))), default)
+        except ValueError:
+            raise self.not_found() from None
+
+
+def _get(call: _Call, segments: list[str]) -> Any:
+    state = call.state
+    match segments:
+        case []:
+            return {}
+        case ["subjects"]:
+            return call.page(_subject_names(call))
+        case ["subjects", subject, "metadata"]:
+            return described(_with_format(call, _latest_with_metadata(call, call.subject(subject))))
+        case ["subjects", subject, "versions"]:
+            return call.page(_version_numbers(call, call.subject(subject)))
+        case ["subjects", subject, "versions", version]:
+            return described(_with_references(call, _with_format(call, _version(call, subject, version))))
+        case ["subjects", subject, "versions", version, "schema"]:
+            return PlainText(_with_format(call, _version(call, subject, version)).text)
+        case ["subjects", subject, "versions", version, "referencedby"]:
+            schema = _version(call, subject, version, deleted=True)
+            referring = registration.referring(state, schema, deleted=call.flag("deleted"))
+            return call.page(sorted({each.id for each in referring}))
+        case ["schemas"]:
+            schemas = _schemas(call, call.parameter("subjectPrefix"))
+            with_rule = [each for each in schemas if _has_rule(each, call.parameter("ruleType"))]
+            return [described(each) for each in call.page(with_rule)]
+        case ["schemas", "types"]:
+            return supported_types()
+        case ["schemas", "ids", schema_id, *rest]:
+            return _by_id(call, schema_id, rest)
+        case ["schemas", "guids", guid]:
+            found = next((each for each in state.all_schemas() if each.guid == guid), None)
+            if found is None:
+                raise schema_not_found(guid)
+            return _without_place(described(_with_format(call, found)))
+        case ["schemas", "guids", guid, "ids"]:
+            ids = {(context_of(each.subject), each.id) for each in state.all_schemas() if each.guid == guid}
+            return [{"context": context, "id": schema_id} for context, schema_id in sorted(ids)]
+        case ["config", *rest] if len(rest) < 2:
+            return settings.get_config(state, call.scope(rest), default_to_global=call.flag("defaultToGlobal"))
+        case ["mode", *rest] if len(rest) < 2:
+            return settings.get_mode(state, call.scope(rest), default_to_global=call.flag("defaultToGlobal"))
+        case ["associations", *_]:
+            return []  # There are none. Serializers look for them first.
+        case ["contexts"]:
+            contexts = [DEFAULT_CONTEXT, *sorted(state.contexts)]
+            return call.page([each for each in contexts if each.startswith(call.parameter("contextPrefix"))])
+    raise call.not_found()
+
+
+def _post(call: _Call, segments: list[str]) -> Outcome:
+    state, normalize = call.state, call.flag("normalize")
+    match segments:
+        case []:
+            return Outcome({})
+        case ["subjects", name]:
+            subject = call.subject(name)
+            found = registration.look_up(
+                state, subject, call.schema(subject), normalize=normalize, deleted=call.flag("deleted")
+            )
+            return Outcome(described(_with_format(call, found)))
+        case ["subjects", name, "versions"]:
+            subject = call.subject(name)
+            requested = call.schema(subject)
+            force = call.flag("force")
+            outcome = registration.register(state, subject, requested, normalize=normalize, force=force)
+            schema: StoredSchema = outcome.response
+            # Clients keep the response, with the rules that the schema inherited. Those for Python cannot read Protobuf
+            # as text, only the descriptor that they have sent.
+            has_format = bool(call.parameter("format"))
+            text = _with_format(call, schema).text if has_format else requested.text or schema.text
+            response = described(replace(schema, text=text))
+            return Outcome({name: each for name, each in response.items() if name != "subject"}, outcome.records)
+        case ["compatibility", "subjects", name, "versions", *rest] if len(rest) < 2:
+            return Outcome(_compatibility(call, call.subject(name), *rest))
+    raise call.not_found()
+
+
+def _put(call: _Call, segments: list[str]) -> Outcome:
+    match segments:
+        case ["config", *rest] if len(rest) < 2:
+            return settings.set_config(call.state, call.scope(rest), call.body)
+        case ["mode", *rest] if len(rest) < 2:
+            return settings.set_mode(call.state, call.scope(rest), call.body, force=call.flag("force"))
+    raise call.not_found()
+
+
+def _delete(call: _Call, segments: list[str]) -> Outcome:
+    state, permanent = call.state, call.flag("permanent")
+    match segments:
+        case ["subjects", name]:
+            return deletion.delete_subject(state, call.subject(name), permanent=permanent)
+        case ["subjects", name, "versions", version]:
+            return deletion.delete_version(state, call.subject(name), _version_number(version), permanent=permanent)
+        case ["config", *rest] if len(rest) < 2:
+            return settings.delete_config(state, call.scope(rest))
+        case ["mode", *rest] if len(rest) < 2:
+            return settings.delete_mode(state, call.scope(rest), recursive=call.flag("recursive"))
+        case ["contexts", name]:
+            return deletion.delete_context(state, context_in_path(name))
+    raise call.not_found()
+
+
+# --- schemas -------------------------------------------------------------------------------------------------------
+
+
+def described(schema: StoredSchema) -> dict[str, Any]:
+    """A schema as the JSON of a response. Empty fields are left out."""
+    fields = {
+        "subject": schema.subject,
+        "version": schema.version,
+        "id": schema.id,
+        "guid": schema.guid,
+        "schemaType": schema.type,
+        "references": [each._asdict() for each in schema.references],
+        "metadata": schema.metadata,
+        "ruleSet": schema.rule_set,
+        "schema": schema.text,
+        "deleted": schema.deleted,
+    }
+    return {name: value for name, value in fields.items() if value or name == "subject"}
+
+
+def _without_place(description: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in description.items() if name not in ("subject", "version", "id")}
+
+
+def _with_format(call: _Call, schema: StoredSchema) -> StoredSchema:
+    name = call.parameter("format")
+    return replace(schema, text=with_format(call.state, schema, name)) if name else schema
+
+
+def _with_references(call: _Call, schema: StoredSchema) -> StoredSchema:
+    """The schema with the contexts of the referenced subjects, if the client asks for them."""
+    if call.parameter("referenceFormat") != "qualified":
+        return schema
+    references = [each._replace(subject=qualified(each.subject, schema.subject)) for each in schema.references]
+    return replace(schema, references=tuple(references))
+
+
+def _has_rule(schema: StoredSchema, kind: str) -> bool:
+    """Whether the schema has a rule of this type. Every schema has one of the type ""."""
+    rules = [rule for group in (schema.rule_set or {}).values() for rule in group or ()]
+    return not kind or any(rule.get("type") == kind for rule in rules)
+
+
+def _version_number(text: str) -> int:
+    text = text.strip()
+    if text.lower() in ("latest", "-1"):
+        return LATEST
+    number = _positive(text)
+    if number is None:
+        raise invalid_version(text)
+    return number
+
+
+def _positive(text: str) -> int | None:
+    """Parse an id or a version. None if the text cannot be one."""
+    is_short = len(text) <= len(str(INT_MAX))
+    return int(text) if is_short and text.isascii() and text.isdecimal() and 0 < int(text) <= INT_MAX else None
+
+
+def _version(call: _Call, name: str, version: str, *, deleted: bool = False) -> StoredSchema:
+    """Find one version of a subject. A subject without a context is also found in other contexts."""
+    subject, number = call.subject(name), _version_number(version)
+    deleted = deleted or call.flag("deleted")
+    contexts = ["", *map(prefix_of, sorted(call.state.contexts))] if context_of(subject) == DEFAULT_CONTEXT else [""]
+    for prefix in contexts:
+        versions = call.state.versions(prefix + subject, deleted=deleted and number != LATEST)
+        found = next((each for each in reversed(versions) if number in (LATEST, each.version)), None)
+        if found is not None:
+            return found
+    raise version_not_found(number) if call.state.versions(subject, deleted=deleted) else subject_not_found(subject)
+
+
+def _subject_names(call: _Call) -> list[str]:
+    prefix = call.parameter("subjectPrefix", EVERY_CONTEXT if call.context == DEFAULT_CONTEXT else "")
+    return sorted({each.subject for each in _schemas(call, prefix)})
+
+
+def _schemas(call: _Call, prefix: str) -> list[StoredSchema]:
+    """The schemas whose subject begins with the prefix. `EVERY_CONTEXT` can stand in front of it."""
+    in_every_context = prefix.startswith(EVERY_CONTEXT)
+    prefix = prefix.removeprefix(EVERY_CONTEXT) if in_every_context else call.scope([prefix])
+    only_deleted, only_latest = call.flag("deletedOnly"), call.flag("latestOnly")
+    found = []
+    for subject in sorted(call.state.subjects):
+        if not in_every_context and context_of(subject) != context_of(prefix):
+            continue
+        if not (split(subject)[1] if in_every_context else subject).startswith(prefix):
+            continue
+        versions = call.state.versions(subject, deleted=only_deleted or call.flag("deleted"))
+        if only_deleted:
+            versions = [each for each in versions if each.deleted]
+        found += versions[-1:] if only_latest else versions
+    return found
+
+
+def _latest_with_metadata(call: _Call, subject: str) -> StoredSchema:
+    """The latest version whose metadata has all properties in the parameters `key` and `value`."""
+    wanted = dict(zip(call.parameters.get("key", ()), call.parameters.get("value", ()), strict=False))
+    versions = call.state.versions(subject, deleted=call.flag("deleted"))
+    if not versions:
+        raise subject_not_found(subject)
+    for schema in reversed(versions):
+        if schema.metadata is not None and wanted.items() <= (schema.metadata.get("properties") or {}).items():
+            return schema
+    raise schema_not_found()
+
+
+def _version_numbers(call: _Call, subject: str) -> list[int]:
+    only_deleted = call.flag("deletedOnly")
+    versions = call.state.versions(subject, deleted=only_deleted or call.flag("deleted"))
+    if not versions:
+        raise subject_not_found(subject)
+    if call.flag("deletedAsNegative"):
+        every_version = call.state.versions(subject, deleted=True)
+        return [-each.version if each.deleted else each.version for each in every_version]
+    return [each.version for each in versions if each.deleted or not only_deleted]
+
+
+def _by_id(call: _Call, text: str, rest: list[str]) -> Any:
+    schema_id = _positive(text)
+    if schema_id is None:
+        raise call.not_found()
+    subject = call.subject(call.parameter("subject"))
+    found = _with_id(call.state, schema_id, subject)
+    if not found:
+        raise schema_not_found(None if rest and rest != ["schema"] else schema_id)
+    visible = [each for each in found if not each.deleted or call.flag("deleted")]
+    match rest:
+        case []:
+            description = described(_with_references(call, _with_format(call, found[0])))
+            if call.flag("fetchMaxId"):
+                description["maxId"] = call.state.highest_ids[context_of(found[0].subject)]
+            del description["id"]
+            return description
+        case ["schema"]:
+            return PlainText(_with_format(call, found[0]).text)
+        case ["subjects"]:
+            return call.page(dict.fromkeys([each.subject for each in visible]))
+        case ["versions"]:
+            return call.page([{"subject": each.subject, "version": each.version} for each in visible])
+    raise call.not_found()
+
+
+def _with_id(state: RegistryState, schema_id: int, subject: str) -> list[StoredSchema]:
+    """All versions with the id, that of `subject` first. A subject without a context is also found in others."""
+    context, name = split(subject)
+    own = state.with_id(context, schema_id)
+    if name and not any(each.subject == subject for each in own) and context == DEFAULT_CONTEXT:
+        for other in sorted(state.contexts):
+            others = state.with_id(other, schema_id)
+            if any(each.subject == prefix_of(other) + name for each in others):
+                own, subject = others, prefix_of(other) + name
+                break
+    return sorted(own, key=lambda each: each.subject != subject)
+
+
+def _compatibility(call: _Call, subject: str, version: str | None = None) -> dict[str, Any]:
+    """Compare with one version, or with those that the level of the subject needs."""
+    previous = call.state.versions(subject)
+    if version is not None:
+        number = _version_number(version)
+        previous = [each for each in previous if number in (LATEST, each.version)][-1:]
+        if not previous and number != LATEST:
+            raise version_not_found(number)
+    requested, is_verbose = call.schema(subject), call.flag("verbose")
+    try:
+        messages = registration.check(call.state, subject, requested, previous, normalize=call.flag("normalize"))
+    except RegistryError as error:
+        if not is_verbose or error.code != INVALID_SCHEMA:
+            raise
+        messages = [str(error)]
+    result: dict[str, Any] = {"is_compatible": not messages}
+    return {**result, "messages": messages} if is_verbose else result

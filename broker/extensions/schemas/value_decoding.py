@@ -1,0 +1,198 @@
+"""Reads values that were written with a schema of the registry as JSON: Avro, Protobuf and JSON Schema.
+
+value_encoding.py is the inverse: it writes this JSON as the same value of the same type.
+
+Avro and Protobuf need the packages of the extra `schemas`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+
+from millstream.broker.extensions.schemas.value_framing import Framed, SchemaName, Side
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, require_packages
+
+SCHEMAS_MAX = 500
+# How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
+REQUESTED_MAX = 50
+# One reason is only reported for so many schemas, because data without schemas can seem to name thousands.
+SCHEMAS_PER_REASON_MAX = 3
+REASONS_MAX = 100
+# The modules with which values of a type are decoded.
+DECODED_WITH = {"AVRO": ("fastavro",), "PROTOBUF": ("google.protobuf",)}
+_SCHEMA_NAME = re.compile(r"schema \d+|schema [0-9a-f-]{36}")
+
+
+class Reading(NamedTuple):
+    """A decoded value. `text` is the value as JSON. `loss` says what it lacks, if anything.
+
+    `unnamed` is the same without the names of the branches of unions. None if `text` has no such names."""
+
+    text: str
+    unnamed: str | None = None
+    loss: str | None = None
+
+
+# Raises ValueError with a reason that has no part of the value.
+Decode = Callable[[bytes], Reading]
+
+
+class Decoder:
+    """Reads the values of one schema. The first one can take long, so do not use it on an event loop."""
+
+    def __init__(self, schema: ValueSchema) -> None:
+        self.schema = schema
+        self.problem: str | None = None
+        self._decode: Decode | None = None
+
+    def read(self, payload: bytes) -> Reading:
+        """Decode one value. Raises ValueError, whose text continues "Values are not decoded: "."""
+        if self._decode is None and self.problem is None:
+            try:
+                self._decode = _decoder_of(self.schema)
+            except Exception as error:  # noqa: BLE001  the packages have many kinds of errors for schemas
+                self.problem = f"the schema {self.schema.id} cannot be used: {error}"
+        if self._decode is None:
+            raise ValueError(self.problem)
+        try:
+            return self._decode(payload)
+        except RecursionError:
+            raise ValueError(f"they have the schema {self.schema.id}, but are nested too deeply") from None
+        except ValueError as error:
+            raise ValueError(f"they name the schema {self.schema.id}, but {error}") from None
+
+
+# None for the names that cannot be looked up, because the cluster has no registry.
+Schemas = Mapping[SchemaName, Decoder | None]
+
+
+class SchemaCache:
+    """Loads and keeps the decoders of schemas.
+
+    `ask` is None if this cluster has no registry. After `timeout_s`, schemas that are still missing are unknown."""
+
+    def __init__(self, ask: AskRegistry | None, timeout_s: float | None = None) -> None:
+        self._ask = ask
+        self._timeout_s = timeout_s
+        self._decoders: OrderedDict[SchemaName, Decoder] = OrderedDict()
+
+    async def load(self, names: Iterable[SchemaName]) -> Schemas:
+        """The schemas with these names. Unknown ones are missing."""
+        if self._ask is None:
+            return dict.fromkeys(names)
+        found: dict[SchemaName, Decoder] = {}
+        if self._timeout_s is None:
+            await self._find(names, self._ask, found)
+            return found
+        import asyncio  # late, because commands have no event loop
+
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._timeout_s):
+                await self._find(names, self._ask, found)
+        return found
+
+    async def _find(self, names: Iterable[SchemaName], ask: AskRegistry, found: dict[SchemaName, Decoder]) -> None:
+        missing = []
+        for name in names:
+            decoder = self._decoders.get(name)
+            # A problem can pass, such as a reference that the registry did not send.
+            if decoder is None or decoder.problem is not None:
+                missing.append(name)
+            else:
+                found[name] = decoder
+        # Real ids are small, and those that other data seems to have are mostly large.
+        missing.sort(key=lambda name: name if isinstance(name, int) else 0)
+        for name in missing[:REQUESTED_MAX]:
+            schema = await find_schema(ask, name)
+            if schema is not None:
+                found[name] = self._decoders[name] = Decoder(schema)
+                if len(self._decoders) > SCHEMAS_MAX:
+                    self._decoders.popitem(last=False)
+
+
+class Outcome(NamedTuple):
+    """The result of decoding a key or value.
+
+    `schema` and `reading` are None if the data is not decoded. `note` is a sentence that says why, or what the reading
+    lacks."""
+
+    schema: ValueSchema | None = None
+    reading: Reading | None = None
+    note: str | None = None
+
+
+def decode(data: Framed, side: Side, schemas: Schemas) -> Outcome:
+    decoder = schemas.get(data.schema)
+    if decoder is not None:
+        try:
+            reading = decoder.read(data.payload)
+        except ValueError as error:
+            reason = str(error).rstrip(".")
+        else:
+            note = reading.loss and f"Some {side}s with the schema {decoder.schema.id} {reading.loss}."
+            return Outcome(decoder.schema, reading, note)
+    elif data.schema not in schemas:
+        reason = f"they seem to name the schema {data.schema}, which the registry does not have or did not send"
+    elif side == "key" and not data.is_in_header:
+        return Outcome()  # probably a number
+    else:
+        reason = "they seem to name a schema, but this cluster has no registry (schema.registry.enable)"
+    return Outcome(note=f"Some {side}s are not decoded: {reason}.")
+
+
+class Reasons:
+    """Remembers the notes about values, so that each one is given once."""
+
+    def __init__(self) -> None:
+        self._given: dict[str, set[str]] = {}
+
+    def is_new(self, note: str) -> bool:
+        reason = _SCHEMA_NAME.sub("", note)
+        if reason not in self._given and len(self._given) >= REASONS_MAX:
+            return False
+        given = self._given.setdefault(reason, set())
+        if note in given or len(given) >= SCHEMAS_PER_REASON_MAX:
+            return False
+        given.add(note)
+        return True
+
+
+def _decoder_of(schema: ValueSchema) -> Decode:
+    require_packages(schema.type, DECODED_WITH)
+    if schema.type == "JSON":
+        return _read_json
+    if schema.type == "PROTOBUF":
+        from millstream.broker.extensions.schemas.protobuf_values import ProtobufValues
+
+        messages = ProtobufValues(schema.text, schema.references)
+
+        def read_message(payload: bytes) -> Reading:
+            value, is_complete = messages.read(payload)
+            loss = None if is_complete else "have fields that the schema lacks, which are not shown"
+            return Reading(json.dumps(value, indent=2), loss=loss)
+
+        return read_message
+    from millstream.broker.extensions.schemas.avro_decoding import AvroReader
+    from millstream.broker.extensions.schemas.avro_schema import parse_avro
+
+    reader = AvroReader(parse_avro(schema.text, schema.references.values(), is_new=False, normalize=False).root)
+    return lambda payload: Reading(*reader.read(payload))
+
+
+def _read_json(payload: bytes) -> Reading:
+    try:
+        text = payload.decode()
+        try:
+            msgspec.json.decode(payload, type=msgspec.Raw)  # builds no objects
+        except msgspec.DecodeError:
+            json.loads(text)  # also accepts NaN, which Python's serializer writes
+    except ValueError:
+        raise ValueError("are not JSON") from None
+    return Reading(text)

@@ -1,0 +1,184 @@
+"""Writes JSON with a schema of the registry. It is the inverse of value_decoding.py.
+
+Avro needs no package, JSON Schema and Protobuf need those of the extra `schemas`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+from millstream.broker.client.exact_json import read_number, write_exactly
+from millstream.broker.config.text_files import parse_json
+from millstream.broker.extensions.schemas.value_framing import name_bytes
+from millstream.broker.extensions.schemas.value_schemas import ValueSchema, require_packages
+
+# How many other versions of its subject an encoder looks for.
+VERSIONS_MAX = 1000
+ID_MAX = 2**31 - 1
+_MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools")}
+
+
+class Encoded(NamedTuple):
+    """An encoded value. `place` is that of a Protobuf message in its schema, and empty for the other types."""
+
+    schema: ValueSchema
+    place: bytes
+    data: bytes
+
+    def with_prefix(self) -> bytes:
+        return name_bytes(self.schema.id) + self.place + self.data
+
+    def header(self) -> bytes:
+        """The value of the header that names the schema, for a record that has `data` without a prefix."""
+        return name_bytes(self.schema.guid or self.schema.id) + self.place
+
+
+class _Format(NamedTuple):
+    """How the values of one schema are written.
+
+    `write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone.
+
+    `keeps_type` gets the `parsed` of another schema, and a value that fits both. It tells if the type is the same."""
+
+    write: Callable[[Any], tuple[bytes, bytes]]
+    is_for_text: bool = False
+    parsed: Any = None
+    keeps_type: Callable[[Any, Any], bool] = lambda other, value: True
+
+
+class Encoder:
+    """Writes values with one schema. `find_version` returns the schema with an id, if values may choose it instead.
+
+    Takes long for a large schema. Raises ValueError if the schema cannot be used."""
+
+    def __init__(self, schema: ValueSchema, find_version: Callable[[int], ValueSchema | None] | None = None) -> None:
+        require_packages(schema.type, _MODULES)
+        try:
+            format_of = {"AVRO": _avro, "JSON": _json, "PROTOBUF": _protobuf}[schema.type]
+            self._format = format_of(schema.text, schema.references)
+        except (KeyError, ValueError, RecursionError) as error:
+            raise ValueError(f"the schema {schema.id} cannot be used: {error}") from None
+        self.is_for_text = self._format.is_for_text
+        self._schema = schema
+        self._find_version = find_version
+        self._versions: dict[int, Encoder | None] = {schema.id: None}
+
+    def encode(self, value: Any, read_with: int | None = None) -> Encoded:
+        """Encode one value.
+
+        `read_with` is the id of the schema that the value had. If it may, the value keeps that schema where this one
+        refuses it or would change its type.
+
+        Raises ValueError, which says what does not match."""
+        if read_with is not None and 0 < read_with <= ID_MAX:
+            with suppress(ValueError):
+                if (version := self._version(read_with)) is not None:
+                    encoded = version.encode(value)
+                    if not self._keeps_type(version, value):
+                        return encoded
+        try:
+            return Encoded(self._schema, *self._format.write(value))
+        except (ValueError, RecursionError) as error:
+            raise ValueError(f"it does not match the schema {self._schema.id}: {error}") from None
+
+    def encode_text(self, text: str) -> Encoded:
+        """Encode a value that is given as text.
+
+        `text` is JSON, or a text without quotation marks. Raises ValueError."""
+        try:
+            value = parse_json(text, read_number)
+        except ValueError as error:
+            if text.lstrip()[:1] in ("{", "[", '"'):
+                raise ValueError(json_problem(error)) from None
+            value = text
+        try:
+            return self.encode(value)
+        except ValueError:
+            if isinstance(value, str | list | dict):
+                raise
+            return self.encode(text)  # such as the key 7 of the type string
+
+    def _keeps_type(self, version: Encoder, value: Any) -> bool:
+        """Whether the value has the same type in this schema as in `version`, which it must fit."""
+        try:
+            self._format.write(value)
+            return self._schema.type == version._schema.type and self._format.keeps_type(version._format.parsed, value)
+        except (ValueError, RecursionError):
+            return False
+
+    def _version(self, number: int) -> Encoder | None:
+        if self._find_version is not None and number not in self._versions and len(self._versions) < VERSIONS_MAX:
+            self._versions[number] = None
+            if (schema := self._find_version(number)) is not None:
+                self._versions[number] = Encoder(schema)
+        return self._versions.get(number)
+
+
+def json_problem(error: ValueError) -> str:
+    """A message about invalid JSON. It has no line number if there is only one line."""
+    reason = str(error)
+    if isinstance(error, json.JSONDecodeError):
+        line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""
+        reason = f"{error.msg} at {line}column {error.colno}"
+    return f"it is not valid JSON: {reason}"
+
+
+def _avro(text: str, references: Mapping[str, str]) -> _Format:
+    from millstream.broker.extensions.schemas.avro_encoding import encode_avro, keeps_type
+    from millstream.broker.extensions.schemas.avro_schema import parse_avro
+
+    schema = parse_avro(text, references.values(), is_new=False, normalize=False).root
+    is_for_text = any(each.kind in ("string", "bytes") for each in schema.branches or [schema])
+    return _Format(lambda value: (b"", encode_avro(schema, value)), is_for_text, schema, partial(keeps_type, schema))
+
+
+def _json(text: str, references: Mapping[str, str]) -> _Format:
+    from urllib.parse import urljoin
+
+    from jsonschema.exceptions import ValidationError
+    from jsonschema.validators import Draft7Validator, validator_for
+    from referencing import Registry
+    from referencing.exceptions import Unresolvable
+    from referencing.jsonschema import DRAFT7
+
+    schema = json.loads(text)
+    base = schema.get("$id", "") if isinstance(schema, dict) else ""
+    documents = [
+        (address, DRAFT7.create_resource(json.loads(each)))
+        for name, each in references.items()
+        for address in dict.fromkeys((name, urljoin(base, name)))
+    ]
+    # With a registry of its own, the validator fetches nothing from the network.
+    listed: Registry[Any] = Registry().with_resources(documents)
+    validator = validator_for(schema, default=Draft7Validator)(schema, registry=listed)
+
+    def write(value: Any) -> tuple[bytes, bytes]:
+        try:
+            data = write_exactly(value, (",", ":")).encode()
+        except ValueError:
+            raise ValueError("NaN and Infinity are not numbers of JSON: use null or a text") from None
+        try:
+            validator.validate(value)
+        except ValidationError as error:
+            raise ValueError(f"{error.message} (at {error.json_path})") from None
+        except Unresolvable as error:
+            raise ValueError(f"the schema refers to {error.ref!r}, which it does not list") from None
+        except OverflowError:
+            raise ValueError("a number is too large to be checked") from None
+        except re.error as error:
+            raise ValueError(f"Python cannot read its pattern {error.pattern!r}: {error}") from None
+        return b"", data
+
+    return _Format(write, isinstance(schema, dict) and "string" in str(schema.get("type")))
+
+
+def _protobuf(text: str, references: Mapping[str, str]) -> _Format:
+    from millstream.broker.extensions.schemas.protobuf_values import ProtobufValues
+
+    messages = ProtobufValues(text, references)
+    return _Format(messages.write, parsed=messages, keeps_type=messages.keeps_type)

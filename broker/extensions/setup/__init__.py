@@ -1,0 +1,23 @@
+"""The set-up file: topics, settings of groups, schemas, users, ACLs, quotas and first records in one YAML file.
+
+It works with any Kafka-compatible cluster, through `client/`. Nothing of this package is imported without such a file.
+
+    yaml_tree  →  reader  →  description  →  applying  →  topics, subjects, first_records, access
+"""
+
+from millstream.broker.extensions.setup.applying import apply_setup, plan_setup
+from millstream.broker.extensions.setup.description import Setup, SetupError
+from millstream.broker.extensions.setup.plan import Change, Outcome
+from millstream.broker.extensions.setup.reader import read_setup
+from millstream.broker.extensions.setup.topics_variable import topics_from_variable
+
+__all__ = [
+    "Change",
+    "Outcome",
+    "Setup",
+    "SetupError",
+    "apply_setup",
+    "plan_setup",
+    "read_setup",
+    "topics_from_variable",
+]

@@ -1,0 +1,85 @@
+"""The plan for quotas, users and ACLs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from millstream.broker.client.acls import EVERYTHING, create_acls, describe_acls, row_of
+from millstream.broker.client.client import Client
+from millstream.broker.client.quotas import Entity, alter_quotas, comparable, describe_quotas
+from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, alter_user, describe_users
+from millstream.broker.extensions.setup.description import Place, Quota, User
+from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
+from millstream.broker.security import Acl, PatternType, word_of
+
+ACLS_PER_REQUEST = 1000
+
+# (mechanism, user, password) -> whether the user has this password. None if that cannot be tested.
+PasswordCheck = Callable[[str, str, str], bool | None]
+
+
+def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> None:
+    present = {comparable(entity): values for entity, values in describe_quotas(client).items()} if quotas else {}
+    for entity, quota in quotas.items():
+        values = present.get(comparable(entity), {})
+        different = {key: value for key, value in quota.values.items() if values.get(key) != value}
+        if not different:
+            continue
+        with refused_at(quota.place):
+            alter_quotas(client, entity, different, validate_only=True)
+        name = " ".join(f"{kind}={name or '<default>'}" for kind, name in sorted(entity, reverse=True))
+        details = [
+            f"{key}={value:.16g}" + (f" (was {values[key]:.16g})" if key in values else "")
+            for key, value in different.items()
+        ]
+        change = Change("alter" if values else "create", "quota", name, ", ".join(details))
+        plan.add(change, partial(alter_quotas, client, entity, different))
+
+
+def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
+    """Plan the changes of users.
+
+    A password cannot be read, so `matches` tests it. If it cannot, an existing password stays."""
+    present = describe_users(client) if users else {}
+    untested = []
+    for name, user in users.items():
+        iterations = present.get(name, {})
+        logins = {each: matches(each, name, user.password) for each in user.mechanisms if each in iterations}
+        if set(logins.values()) == {None}:
+            untested.append(name)
+        mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
+        # The one that has shown the difference comes last, so that the next run sees it if this one stops.
+        mechanisms.sort(key=lambda each: logins.get(each) is False)
+        if mechanisms:
+            credentials = [
+                Credential(each, iterations.get(each, ITERATIONS_DEFAULT), user.password) for each in mechanisms
+            ]
+            change = Change("alter" if iterations else "create", "user", name, f"password for {', '.join(mechanisms)}")
+            plan.add(change, partial(alter_user, client, name, set=credentials))
+    if untested:
+        plan.notes.append(
+            f"The password of {', '.join(untested)} was not compared, because this listener has no login with SCRAM. "
+            "To change it, use `millstream users set`"
+        )
+
+
+def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
+    """All ACLs are created together, because the first ones may take this client's permission to create others."""
+    if not acls:
+        return
+    with refused_at(next(iter(acls.values()))):
+        present = {frozenset(row.items()) for row in describe_acls(client, EVERYTHING)}
+    missing = [acl for acl in acls if frozenset(row_of(acl).items()) not in present]
+    for start in range(0, len(missing), ACLS_PER_REQUEST):
+        first, *others = together = missing[start : start + ACLS_PER_REQUEST]
+        plan.add(_change(first), partial(create_acls, client, together))
+        for acl in others:
+            plan.add(_change(acl), lambda: True)
+
+
+def _change(acl: Acl) -> Change:
+    prefix = "with the prefix " if acl.pattern is PatternType.PREFIXED else ""
+    host = "" if acl.host == "*" else f" from {acl.host}"
+    detail = f"{word_of(acl.effect)} {word_of(acl.operation)} on {word_of(acl.resource)} {prefix}{acl.name}{host}"
+    return Change("create", "acl", acl.principal, detail)

@@ -1,0 +1,121 @@
+"""Compares a set-up with a cluster, and makes the changes.
+
+The whole plan is validated before its first step. After the last step, the cluster is compared again, until it shows
+all changes. Several runs may work at the same time, and a run may stop anywhere: the next one does the rest.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+
+from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.client.users import is_password
+from millstream.broker.extensions.setup.access import PasswordCheck, plan_acls, plan_quotas, plan_users
+from millstream.broker.extensions.setup.description import Setup
+from millstream.broker.extensions.setup.first_records import FirstRecords
+from millstream.broker.extensions.setup.plan import Change, Outcome, Plan, Step
+from millstream.broker.extensions.setup.subjects import Subjects
+from millstream.broker.extensions.setup.topics import plan_groups, plan_topics, wait_for_topics
+
+# Between two comparisons, while a broker does not show a change yet.
+COMPARE_INTERVAL_S = 0.05
+
+
+def plan_setup(setup: Setup, bootstrap: Bootstrap, *, registry: str | None = None) -> Outcome:
+    """What `apply_setup` would do. It raises the same errors, and changes nothing."""
+    with closing(Client(bootstrap)) as client:
+        plan = _comparison(setup, client, _registry(setup, client, registry), partial(is_password, client))()
+    return Outcome([step.change for step in plan.steps], plan.conflicts, plan.notes)
+
+
+def apply_setup(
+    setup: Setup,
+    bootstrap: Bootstrap,
+    *,
+    registry: str | None = None,
+    on_change: Callable[[Change], None] = lambda change: None,
+) -> Outcome:
+    """Make the cluster as `setup` describes it. Blocks until clients can use the result. Deletes nothing.
+
+    `registry` is the URL of the schema registry. `on_change` is called after each change.
+    Raises SetupError for a mistake in the set-up, and ClientError or KafkaError if the cluster fails."""
+    with closing(Client(bootstrap)) as client:
+        return apply_with(
+            setup, client, _registry(setup, client, registry), on_change=on_change, matches=partial(is_password, client)
+        )
+
+
+def apply_with(
+    setup: Setup,
+    client: Client,
+    registry: RegistryClient | None,
+    *,
+    on_change: Callable[[Change], None],
+    matches: PasswordCheck,
+) -> Outcome:
+    """`apply_setup` for a caller that has its own clients, and its own way to compare passwords."""
+    compare = _comparison(setup, client, registry, matches)
+    plan = compare()
+    outcome = Outcome(notes=plan.notes)
+    tried: set[Change] = set()
+
+    def make(steps: list[Step]) -> None:
+        for step in steps:
+            tried.add(_purpose(step.change))
+            if step.make() is not False:
+                outcome.changes.append(step.change)
+                on_change(step.change)
+
+    deadline = 0.0
+    while plan.steps:
+        if new := [step for step in plan.steps if _purpose(step.change) not in tried]:
+            for_topics = [step for step in new if step.change.kind == "topic"]
+            make(for_topics)
+            wait_for_topics(client, [setup.topics[name] for name in {step.change.name for step in for_topics}])
+            make([step for step in new if step.change.kind != "topic"])
+            deadline = time.monotonic() + client.bootstrap.timeout_s
+        elif time.monotonic() > deadline:
+            raise ClientError(f"the cluster accepted a change, but does not show it: {plan.steps[0].change}")
+        else:
+            time.sleep(COMPARE_INTERVAL_S)
+        plan = compare()
+    outcome.conflicts = plan.conflicts
+    return outcome
+
+
+def _purpose(change: Change) -> Change:
+    """A key for comparing changes.
+
+    It is equal for a change and for what is left of it while a broker shows only some mechanisms of a user."""
+    return Change("alter", change.kind, change.name) if change.kind == "user" else change
+
+
+def _registry(setup: Setup, client: Client, url: str | None) -> RegistryClient | None:
+    return RegistryClient(url, timeout_s=client.bootstrap.timeout_s, tls=client.tls) if url and setup.schemas else None
+
+
+def _comparison(
+    setup: Setup, client: Client, registry: RegistryClient | None, matches: PasswordCheck
+) -> Callable[[], Plan]:
+    subjects = Subjects(setup.schemas, registry)
+    records = FirstRecords(client, subjects)
+
+    def compare() -> Plan:
+        # Quotas, users and ACLs come last, because they can slow this client down or lock it out.
+        plan = Plan()
+        states = plan_topics(plan, client, setup.topics)
+        plan_groups(plan, client, setup.groups, setup.topics)
+        subjects.plan(plan)
+        for topic in setup.topics.values():
+            records.plan(plan, topic, states[topic.name])
+        plan_quotas(plan, client, setup.quotas)
+        plan_users(plan, client, setup.users, matches)
+        plan_acls(plan, client, setup.acls)
+        return plan
+
+    return compare

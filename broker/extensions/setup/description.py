@@ -1,0 +1,134 @@
+"""What a set-up file asks for. Each part knows its place in the file, so that a mistake can name it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from millstream.broker.client.quotas import Entity
+from millstream.broker.config import ConfigError
+from millstream.broker.config.definition import nearest_name
+from millstream.broker.extensions.schemas.record_lines import InputFormat
+from millstream.broker.security import Acl
+from millstream.protocol import ErrorCode
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """A file or an environment variable. `line` counts from 1, and is 0 for the whole of it."""
+
+    source: str
+    line: int = 0
+
+    def __str__(self) -> str:
+        return f"{self.source}, line {self.line}" if self.line else self.source
+
+
+class SetupError(ConfigError):
+    """A mistake in a set-up. The message begins with its place, and contains no password.
+
+    `code` is the broker's error, if it was the broker that refused something."""
+
+    def __init__(self, place: Place, sentence: str, *, code: ErrorCode | None = None) -> None:
+        super().__init__(f"{place}: {sentence}", key=None)
+        self.code = code
+
+
+def suggestion(word: str, known: Iterable[str]) -> str:
+    """A question to append to an error, or nothing if no known word is similar."""
+    by_lower_case = {each.lower(): each for each in known}
+    nearest = nearest_name(word.lower(), by_lower_case)
+    return f"; did you mean {by_lower_case[nearest]}?" if nearest else ""
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    place: Place
+    value: str
+
+
+@dataclass(frozen=True, slots=True)
+class RecordsFile:
+    """The first records of a topic, as `millstream produce` reads them."""
+
+    place: Place
+    path: str
+    format: InputFormat = InputFormat.VALUE
+    key_separator: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Count:
+    place: Place
+    number: int
+
+
+@dataclass(frozen=True, slots=True)
+class Topic:
+    """A topic of the set-up.
+
+    Without `partitions` or `replicas`, a new topic gets the broker's default, and an existing one may have any."""
+
+    place: Place
+    name: str
+    partitions: Count | None = None
+    replicas: Count | None = None
+    settings: Mapping[str, Setting] = field(default_factory=dict)
+    records: RecordsFile | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Group:
+    place: Place
+    name: str
+    settings: Mapping[str, Setting]
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """A schema of the registry. `references` has the subject for each name that the text refers to."""
+
+    place: Place
+    name: str
+    type: str
+    text: str
+    compatibility: str | None
+    references: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class User:
+    place: Place
+    name: str
+    password: str = field(repr=False)
+    mechanisms: Sequence[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Quota:
+    place: Place
+    entity: Entity
+    values: Mapping[str, float]
+
+
+@dataclass(frozen=True, slots=True)
+class Setup:
+    """Everything that a set-up asks for. `Setup()` asks for nothing. A subject comes after those that it refers to."""
+
+    topics: Mapping[str, Topic] = field(default_factory=dict)
+    groups: Mapping[str, Group] = field(default_factory=dict)
+    schemas: Mapping[str, Subject] = field(default_factory=dict)
+    users: Mapping[str, User] = field(default_factory=dict)
+    acls: Mapping[Acl, Place] = field(default_factory=dict)
+    quotas: Mapping[Entity, Quota] = field(default_factory=dict)
+
+    def __or__(self, other: Setup) -> Setup:
+        """Both set-ups. If both describe a topic or something else, `other` decides about it."""
+        return Setup(
+            {**self.topics, **other.topics},
+            {**self.groups, **other.groups},
+            {**self.schemas, **other.schemas},
+            {**self.users, **other.users},
+            {**self.acls, **other.acls},
+            {**self.quotas, **other.quotas},
+        )

@@ -1,0 +1,136 @@
+"""The plan for the first records of a topic. Each one is written once, for consumers with any isolation level.
+
+Every run writes them as the same idempotent producer, whose id follows from the file. So the broker drops what another
+run has written, and its state of that producer says where a stopped run has to continue. A transaction could not do
+this: most consumers also read aborted records, and would get them twice.
+
+| the topic | what happens |
+|---|---|
+| has never had a record | all are written |
+| has some of this producer | the others are written |
+| has had any others, even if it is empty now | nothing |
+
+A producer id has 53 bits, so that it is exact in JSON: a one, 20 bits for the number of records, and 32 of their
+digest. Brokers count their own ids from 0, and never reach these.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from functools import partial
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.offsets import end_offsets, first_offsets
+from millstream.broker.client.resumable_producer import counts_in_log, counts_of_leaders, write_once
+from millstream.broker.extensions.schemas.record_lines import Encoders
+from millstream.broker.extensions.setup.description import RecordsFile, Topic
+from millstream.broker.extensions.setup.plan import Change, Plan
+from millstream.broker.extensions.setup.record_files import FileRecords, is_compacted, message_bytes_max, read_records
+from millstream.broker.extensions.setup.subjects import Subjects
+from millstream.broker.extensions.setup.topics import TopicState, wait_for_topics
+from millstream.broker.text import count_text
+from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
+
+_DIGEST_BITS = 32
+
+
+class FirstRecords:
+    """Plans and writes first records. A file is only read again if its partitions or schemas have changed."""
+
+    def __init__(self, client: Client, subjects: Subjects) -> None:
+        self._client = client
+        self._subjects = subjects
+        self._files: dict[str, tuple[object, FileRecords]] = {}
+
+    def plan(self, plan: Plan, topic: Topic, state: TopicState) -> None:
+        if topic.records is None:
+            return
+        records = self._read(topic.name, topic.records, state.partitions)
+        written = self._written(plan, topic, records, state)
+        missing = 0 if written is None else records.count - sum(written.values())
+        if missing:
+            records.check(state.settings)
+            rest = "" if missing == records.count else "the last "
+            change = Change("write", "records", topic.name, f"{rest}{count_text(missing, 'record')} of {records.path}")
+            plan.add(change, partial(self._write, topic, topic.records, state))
+
+    def _read(self, topic: str, file: RecordsFile, partitions: int) -> FileRecords:
+        subjects = (f"{topic}-key", f"{topic}-value")
+        purpose = (partitions, *map(self._subjects.id_of, subjects))
+        if topic not in self._files or self._files[topic][0] != purpose:
+            self._files[topic] = (
+                purpose,
+                read_records(file, Encoders(*map(self._subjects.encoder, subjects)), partitions),
+            )
+        return self._files[topic][1]
+
+    def _write(self, topic: Topic, file: RecordsFile, state: TopicState) -> bool:
+        wait_for_topics(self._client, [topic])
+        partitions = len(self._client.partitions(topic.name))
+        records = self._read(topic.name, file, partitions)
+        written = self._written(Plan(), topic, records, replace(state, present_partitions=partitions))
+        if written is None:
+            return False
+        bytes_max = message_bytes_max(state.settings)
+        return write_once(self._client, topic.name, _producer_id(records), records.by_partition, written, bytes_max)
+
+    def _written(self, plan: Plan, topic: Topic, records: FileRecords, state: TopicState) -> Mapping[int, int] | None:
+        """How many of its records each partition has had. None if the topic began with other records."""
+        assert topic.records is not None
+        client, name, producer_id = self._client, topic.name, _producer_id(records)
+        partitions = [(name, index) for index in range(state.present_partitions)]
+        ends = {index: end for (_, index), end in end_offsets(client, partitions).items()}
+        used = [index for index, end in ends.items() if end]
+        if not used:
+            return {}
+        wanted = {index: len(each) for index, each in records.by_partition.items()}
+        counts = counts_of_leaders(client, name, used)
+        starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
+        # Here, our records can have been deleted. Unless some are found, they count as written.
+        cleaned = {i for i in used if starts[i] or (is_compacted(state.settings) and ends[i] >= wanted.get(i, 0))}
+        # Leaders forget a producer after a day, but its batches are still in the log. The log is only read if there is
+        # a sign of a stopped run, and to its end only if it began with ours.
+        unknown = [index for index in used if producer_id not in counts[index]]
+        if any(ends.get(index, 0) < count for index, count in wanted.items()):
+            doubtful = unknown
+        else:
+            doubtful = [i for i in unknown if i in wanted and i not in cleaned] if unknown != used else []
+        read_until = {index: max(starts[index], min(ends[index], wanted.get(index, 1))) for index in doubtful}
+        for index, end in read_until.items():
+            counts[index] |= counts_in_log(client, (name, index), starts[index], end)
+        producer_ids = {each for found in counts.values() for each in found}
+        if producer_id not in producer_ids:
+            _explain(plan, topic.name, topic.records, max(map(_record_count, producer_ids), default=0), ends)
+            return None
+        written = {}
+        for index, count in wanted.items():
+            found, end = counts.get(index, {}), ends.get(index, 0)
+            if index in read_until and found.get(producer_id) != count:
+                found |= counts_in_log(client, (name, index), read_until[index], end)
+            # Records after the end offset still wait for replicas. Sending them again waits, too.
+            written[index] = min(found.get(producer_id, count if index in cleaned else 0), end)
+        return written
+
+
+def _explain(plan: Plan, topic: str, file: RecordsFile, other_count: int, ends: Mapping[int, int]) -> None:
+    """Add to the plan why the first records are not written.
+
+    `other_count` is the number of records in another file that a run began to write, or 0."""
+    if sum(ends.values()) < other_count:
+        plan.conflicts.append(
+            f"{file.place}: topic {topic} has only a part of {other_count:,} other first records, because a run was "
+            "stopped. Apply the former file again, or delete the topic"
+        )
+    else:
+        plan.notes.append(f"Topic {topic} has had records before, so those of {file.path} are not written")
+
+
+def _producer_id(records: FileRecords) -> int:
+    return CHOSEN_PRODUCER_ID_MIN | records.count << _DIGEST_BITS | int.from_bytes(records.digest[: _DIGEST_BITS // 8])
+
+
+def _record_count(producer_id: int) -> int:
+    """The number of records that a producer id encodes. 0 for the ids of other programs."""
+    is_ours = CHOSEN_PRODUCER_ID_MIN <= producer_id < 2 * CHOSEN_PRODUCER_ID_MIN
+    return (producer_id - CHOSEN_PRODUCER_ID_MIN) >> _DIGEST_BITS if is_ours else 0

@@ -1,0 +1,179 @@
+"""Reads the set-up of a node, and finds its mistakes before the node changes anything on its disk.
+
+`millstream apply` lets the brokers validate its plan. A node that starts has no broker to ask yet, so this module
+applies the same rules with the node's configuration.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Any
+
+from millstream.broker.client.registry import RegistryClient
+from millstream.broker.config import BrokerConfig, ConfigError, effective_topic_configs, validate_topic_configs
+from millstream.broker.config.group_configs import check_group_changes, group_definition
+from millstream.broker.controller.client_quotas import check_quota, read_entity
+from millstream.broker.extensions.schemas.parsing import supported_types
+from millstream.broker.extensions.schemas.record_lines import Encoders
+from millstream.broker.extensions.setup import Setup, SetupError, read_setup, topics_from_variable
+from millstream.broker.extensions.setup.description import Group, Place, Quota, Setting, Subject, Topic
+from millstream.broker.extensions.setup.plan import Plan
+from millstream.broker.extensions.setup.reader import PARTITIONS_MAX
+from millstream.broker.extensions.setup.record_files import read_records
+from millstream.broker.extensions.setup.subjects import Subjects
+from millstream.broker.extensions.setup.topics import check_collisions
+from millstream.broker.metadata import MetadataImage, topic_name_problem
+from millstream.broker.text import count_text
+from millstream.protocol import KafkaError
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class StartSetup:
+    """What setup.file and create.topics ask for."""
+
+    of_file: Setup
+    of_variable: Setup
+
+
+def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, brokers_max: int | None) -> StartSetup:
+    """Read the set-up of a node, and check it. Raises SetupError.
+
+    `metadata` is that of the cluster, or None if only other nodes know it. They may have changed the limits of
+    settings. `brokers_max` is None if any number of brokers can join."""
+    of_file = read_setup(config.setup_file) if config.setup_file else Setup()
+    of_variable = _with_possible_replicas(topics_from_variable(config.create_topics), brokers_max)
+    setup = of_variable | of_file
+    in_force = None
+    if metadata is not None:
+        in_force = config.with_dynamic(
+            default=metadata.default_broker_configs(), broker=metadata.broker_configs(config.node_id)
+        )
+    _check_features(setup, config)
+    check_collisions(setup.topics)
+    for group in setup.groups.values():
+        _check_group(group, in_force)
+    for quota in setup.quotas.values():
+        _check_quota(quota)
+    subjects = _checked_subjects(setup.schemas)
+    for topic in setup.topics.values():
+        _check_topic(topic, config)
+        if metadata is None or topic.name not in metadata.topics_by_name:
+            _check_replicas(topic, in_force or config, brokers_max)
+            _check_records(topic, in_force, subjects)
+        else:
+            _check_records(replace(topic, partitions=None), None, subjects)
+    return StartSetup(of_file, of_variable)
+
+
+def _with_possible_replicas(setup: Setup, brokers_max: int | None) -> Setup:
+    """Compose files with KAFKA_CREATE_TOPICS often come from larger clusters. A single node starts with them, too."""
+    topics = dict(setup.topics)
+    for name, topic in setup.topics.items():
+        if brokers_max is not None and topic.replicas and topic.replicas.number > brokers_max:
+            logger.warning("%s: the topic gets %s", topic.place, count_text(brokers_max, "replica"))
+            topics[name] = replace(topic, replicas=replace(topic.replicas, number=brokers_max))
+    return replace(setup, topics=topics)
+
+
+def _check_features(setup: Setup, config: BrokerConfig) -> None:
+    if setup.acls and not config.authorizer_class_name:
+        raise SetupError(
+            next(iter(setup.acls.values())),
+            "ACLs would have no effect, because this node has no authorizer: set "
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        )
+    for subject in setup.schemas.values():
+        if not config.schema_registry_enable:
+            raise SetupError(
+                subject.place,
+                "schemas need the schema registry, which is off: set schema.registry.enable=true "
+                "(KAFKA_SCHEMA_REGISTRY_ENABLE=true in a container)",
+            )
+        if subject.type not in supported_types():
+            raise SetupError(subject.place, f"schemas of the type {subject.type} need Millstream's extra `schemas`")
+
+
+def _check_group(group: Group, in_force: BrokerConfig | None) -> None:
+    for name, setting in group.settings.items():
+        with _at(setting.place):
+            group_definition(name).parse(setting.value)
+    if in_force is not None:
+        with _at(group.place, group.settings):
+            check_group_changes(in_force, {}, {name: setting.value for name, setting in group.settings.items()})
+
+
+def _check_quota(quota: Quota) -> None:
+    try:
+        entity = read_entity(list(quota.entity))
+        for key, value in quota.values.items():
+            check_quota(entity, key, value)
+    except KafkaError as error:
+        raise SetupError(quota.place, error.message) from None
+
+
+def _check_topic(topic: Topic, config: BrokerConfig) -> None:
+    if problem := topic_name_problem(topic.name):
+        raise SetupError(topic.place, problem)
+    with _at(topic.place, topic.settings):
+        validate_topic_configs({name: setting.value for name, setting in topic.settings.items()}, config=config)
+
+
+def _check_replicas(topic: Topic, config: BrokerConfig, brokers_max: int | None) -> None:
+    wanted = topic.replicas.number if topic.replicas else config.default_replication_factor or 1
+    if brokers_max is not None and wanted > brokers_max:
+        advice = "Without a number, it gets up to three" if topic.replicas else "Lower default.replication.factor"
+        raise SetupError(
+            (topic.replicas or topic).place,
+            f"topic {topic.name} cannot have {wanted} replicas on {count_text(brokers_max, 'broker')}. {advice}",
+        )
+
+
+def _checked_subjects(schemas: Mapping[str, Subject]) -> Subjects | None:
+    """Check the schemas of a set-up. None if they refer to subjects that only the registry has."""
+    if any(referred not in schemas for each in schemas.values() for referred in each.references.values()):
+        return None
+    subjects = Subjects(schemas, _EmptyRegistry())
+    subjects.plan(Plan())
+    return subjects
+
+
+def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjects | None) -> None:
+    if topic.records is None or subjects is None:
+        return
+    encoders = Encoders(subjects.encoder(f"{topic.name}-key"), subjects.encoder(f"{topic.name}-value"))
+    settings = {name: setting.value for name, setting in topic.settings.items()}
+    if in_force is None:
+        read_records(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
+        return
+    records = read_records(
+        topic.records, encoders, topic.partitions.number if topic.partitions else in_force.num_partitions
+    )
+    records.check({name: str(value) for name, value in effective_topic_configs(in_force, settings).items()})
+
+
+class _EmptyRegistry(RegistryClient):
+    """The registry of a new cluster."""
+
+    def __init__(self) -> None:
+        super().__init__("localhost", timeout_s=0, tls=None)
+
+    def ask(self, method: str, path: str, body: Any = None) -> None:
+        return None
+
+
+@contextmanager
+def _at(place: Place, settings: Mapping[str, Setting] | None = None) -> Iterator[None]:
+    """Turn the refusal of a setting into a mistake in its line, or at `place` if it is none of `settings`."""
+    try:
+        yield
+    except (ConfigError, KafkaError) as error:
+        # The KafkaError of a setting is raised while its ConfigError is handled.
+        refusal = error if isinstance(error, ConfigError) else error.__context__
+        assert isinstance(refusal, ConfigError), error
+        setting = (settings or {}).get(refusal.key or "")
+        raise SetupError(setting.place if setting else place, str(refusal)) from None

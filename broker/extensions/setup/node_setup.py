@@ -1,0 +1,237 @@
+"""Applies the set-up of a node at its start: the file of setup.file, and the topics of create.topics.
+
+The node is not ready before. Every node of a cluster applies the whole set-up, so none waits for another one to be
+ready. A thread does the work, with the clients of own_client.py.
+
+| what happens | the node |
+|---|---|
+| a broker or a leader is missing | tries again. Its log and its health check say why |
+| the cluster refuses something | stops |
+| something cannot be changed, such as too many partitions | warns |
+| the first records of a topic that the node had before cannot be checked | warns: their broker may be down for long |
+
+Clients cannot connect meanwhile, so that none creates a topic with the defaults first. There are two exceptions. Other
+brokers need their listener. And after `CLOSED_S_MAX` all listeners open, because the node may lead partitions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from dataclasses import replace
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.registry import RegistryRefused
+from millstream.broker.config import BrokerConfig, ConfigError
+from millstream.broker.config.node_settings import BETWEEN_PROCESSES
+from millstream.broker.controller.placement import REPLICAS_MAX_BY_DEFAULT
+from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.extensions.setup import Change, Setup, SetupError
+from millstream.broker.extensions.setup.applying import apply_with
+from millstream.broker.extensions.setup.node_checks import StartSetup
+from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
+from millstream.broker.metadata import MetadataImage
+from millstream.broker.network import Address, Dispatcher
+from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
+from millstream.broker.services import Services
+from millstream.protocol import ErrorCode, KafkaError, ProtocolError
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.schemas.registry import SchemaRegistry
+
+logger = logging.getLogger(__name__)
+
+CLOSED_S_MAX = 20.0
+# How long new topics wait for the other nodes of a starting cluster, so that these get their share of the replicas.
+OTHER_BROKERS_S_MAX = 5.0
+PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 2.0
+APPLYING = "the node applies its set-up"
+
+_FAILURES = (ClientError, KafkaError, ProtocolError, SetupError)
+
+
+class NodeSetup:
+    """Applies the set-up of a node. `former` is the metadata that the data directory had before this start."""
+
+    def __init__(
+        self,
+        setup: StartSetup,
+        services: Services,
+        dispatcher: Dispatcher,
+        registry: SchemaRegistry | None,
+        *,
+        endpoints: Mapping[str, Address],
+        former: MetadataImage,
+    ) -> None:
+        self._setup = setup
+        self._services = services
+        self._former = former
+        # Not one of the event loop's threads: a stop would wait for those.
+        self._thread = ThreadPoolExecutor(1, thread_name_prefix="setup")
+        self._connections = OwnConnections(services, dispatcher)
+        self._address = endpoints[self._connections.name]
+        self._registry = None if registry is None else OwnRegistry(self._connections, registry)
+
+    async def run(
+        self,
+        *,
+        serve_brokers: Callable[[], Awaitable[None]],
+        serve_clients: Callable[[], Awaitable[None]],
+        stop_requested: asyncio.Event,
+    ) -> None:
+        """Returns when the set-up is applied, or a stop is requested. Raises ConfigError if the cluster refuses it."""
+        self._services.state.waits_for_setup = APPLYING
+        applying = asyncio.ensure_future(self._apply())
+        stopping = asyncio.ensure_future(stop_requested.wait())
+        either: list[asyncio.Future[Any]] = [applying, stopping]
+        has_others = asyncio.ensure_future(self._wait_until(lambda image: len(image.brokers) > 1))
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(CLOSED_S_MAX):
+                    await asyncio.wait([*either, has_others], return_when=asyncio.FIRST_COMPLETED)
+                    if has_others.done():
+                        await serve_brokers()
+                    await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            if applying.done():
+                applying.result()
+            if not stopping.done():
+                await serve_clients()
+            await asyncio.wait(either, return_when=asyncio.FIRST_COMPLETED)
+            if applying.done():
+                applying.result()
+                self._services.state.waits_for_setup = ""
+        finally:
+            for task in (*either, has_others):
+                task.cancel()
+            self._connections.close()
+            self._thread.shutdown(wait=False)
+
+    async def _wait_until(self, is_reached: Callable[[MetadataImage], bool]) -> None:
+        changed = asyncio.Event()
+        self._services.metadata.subscribe(lambda delta, image: changed.set())
+        while not is_reached(self._services.metadata.image):
+            await changed.wait()
+            changed.clear()
+
+    async def _apply(self) -> None:
+        of_file = self._setup.of_file
+        # First, because this node may need them to reach the others.
+        await self._repeat(lambda: Setup(users=of_file.users, acls=of_file.acls))
+        if self._main_part().topics.keys() - self._services.metadata.image.topics_by_name.keys():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(OTHER_BROKERS_S_MAX):
+                    await self._wait_until(partial(_has_expected_brokers, self._services.config))
+        former = [name for name in of_file.topics if self._is_former(name)]
+        await self._repeat(partial(self._main_part, without_records=former))
+        await self._complete_records(former)
+        logger.info("the set-up is applied")
+
+    def _is_former(self, topic: str) -> bool:
+        return topic in self._former.topics_by_name and topic in self._services.metadata.image.topics_by_name
+
+    def _main_part(self, without_records: Collection[str] = ()) -> Setup:
+        """The set-up without users and ACLs. Unlike the file, create.topics does not change a topic that exists."""
+        existing = self._services.metadata.image.topics_by_name
+        of_file = self._setup.of_file
+        topics = {name: topic for name, topic in self._setup.of_variable.topics.items() if name not in existing}
+        topics |= of_file.topics
+        topics |= {name: replace(topics[name], records=None) for name in without_records}
+        return replace(of_file, topics=topics, users={}, acls={})
+
+    async def _complete_records(self, names: Collection[str]) -> None:
+        """Write the missing first records of these topics.
+
+        An earlier start may have ended before it had written all records, or the file may have got some since."""
+        of_file, existing = self._setup.of_file, self._services.metadata.image.topics_by_name
+        topics = {}
+        for name in names:
+            if of_file.topics[name].records is None:
+                continue
+            if name in existing and all(partition.leader >= 0 for partition in existing[name].partitions):
+                topics[name] = replace(of_file.topics[name], partitions=None, replicas=None)
+            else:
+                _warn_of_records([name], "a partition has no leader")
+        try:
+            await self._attempt(Setup(topics=topics, schemas=of_file.schemas if topics else {}))
+        except (ClientError, KafkaError, ProtocolError) as error:
+            _warn_of_records(topics, _reason(error))
+
+    async def _repeat(self, part: Callable[[], Setup]) -> None:
+        """Apply a part of the set-up, and retry after passing errors.
+
+        There is no limit of attempts: a node that stopped instead would be missing for the others."""
+        failures = 0
+        while True:
+            try:
+                return await self._attempt(part())
+            except _FAILURES as error:
+                if not self._may_pass(error):
+                    if isinstance(error, SetupError):
+                        raise
+                    raise ConfigError(f"the set-up was refused: {_reason(error)}", key=None) from None
+                reason = f"the set-up is not applied yet, and is tried again: {_reason(error)}"
+            if reason != self._services.state.waits_for_setup:
+                self._services.state.waits_for_setup = reason
+                logger.warning("%s", reason)
+            failures += 1
+            await asyncio.sleep(growing_pause_s(failures, PAUSE_S_MIN, PAUSE_S_MAX))
+
+    def _may_pass(self, error: Exception) -> bool:
+        if isinstance(error, RegistryRefused):
+            return error.is_failure
+        if isinstance(error, SetupError | KafkaError) and error.code is ErrorCode.INVALID_REPLICATION_FACTOR:
+            return self._connections.name != BETWEEN_PROCESSES  # more brokers may join
+        if isinstance(error, KafkaError):
+            # Another broker may not have the newest ACLs yet.
+            return error.code.retriable or error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        return not isinstance(error, SetupError)
+
+    async def _attempt(self, setup: Setup) -> None:
+        if setup != Setup():
+            await asyncio.wrap_future(self._thread.submit(self._apply_blocking, setup))
+
+    def _apply_blocking(self, setup: Setup) -> None:
+        with closing(OwnClient(self._connections, self._address, self._services)) as client:
+            outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=self._is_password)
+        for conflict in outcome.conflicts:
+            logger.warning("the set-up differs from the cluster: %s", conflict)
+        for note in outcome.notes:
+            logger.info("set-up: %s", note)
+
+    def _log(self, change: Change) -> None:
+        """Log a change. It is a warning if it may have replaced what an operator has set."""
+        is_replaced = change.action == "alter" and self._former.cluster_id
+        logger.log(logging.WARNING if is_replaced else logging.INFO, "set-up: %s", change)
+
+    def _is_password(self, mechanism: str, user: str, password: str) -> bool:
+        """Whether this is the user's password.
+
+        A node has the credentials, so it needs no login to compare a password."""
+        known = self._services.metadata.image.scram_credentials.get((SCRAM_MECHANISMS[mechanism], user))
+        if known is None:
+            return False
+        salted = salt_password(mechanism, password, known.salt, known.iterations)
+        return credential_of(mechanism, salted, known.salt, known.iterations) == known
+
+
+def _has_expected_brokers(config: BrokerConfig, image: MetadataImage) -> bool:
+    """Whether the expected brokers are active.
+
+    If this node has both roles, the other voters usually have them, too. Otherwise, the number is not known."""
+    active = {node_id for node_id, broker in image.brokers.items() if broker.is_active}
+    if config.is_controller:
+        return {voter.node_id for voter in config.controller_quorum_voters} <= active
+    return len(image.machines_of(active)) >= REPLICAS_MAX_BY_DEFAULT
+
+
+def _warn_of_records(topics: Collection[str], reason: str) -> None:
+    logger.warning("the first records of %s are checked at the next start: %s", ", ".join(topics), reason)
+
+
+def _reason(error: Exception) -> str:
+    return (error.message or error.code.name) if isinstance(error, KafkaError) else str(error)

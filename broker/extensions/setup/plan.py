@@ -1,0 +1,85 @@
+"""The differences between a set-up and a cluster, and the steps that remove them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from millstream.broker.extensions.setup.description import Place, SetupError
+from millstream.protocol import ErrorCode, KafkaError
+
+# With these errors, a broker refuses what the file asks for. Others are caused by its state, or by missing permissions.
+_MISTAKES = frozenset(
+    {
+        ErrorCode.INVALID_CONFIG,
+        ErrorCode.INVALID_GROUP_ID,
+        ErrorCode.INVALID_PARTITIONS,
+        ErrorCode.INVALID_REPLICATION_FACTOR,
+        ErrorCode.INVALID_REQUEST,
+        ErrorCode.INVALID_TOPIC_EXCEPTION,
+        ErrorCode.POLICY_VIOLATION,
+        ErrorCode.SECURITY_DISABLED,
+    }
+)
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One change to a cluster.
+
+    `action` is create, alter or write. `kind` is topic, group, schema, records, quota, user or acl."""
+
+    action: str
+    kind: str
+    name: str
+    detail: str = ""
+
+    def __str__(self) -> str:
+        return f"{self.action} {self.kind} {self.name}" + (f": {self.detail}" if self.detail else "")
+
+
+@dataclass(slots=True)
+class Outcome:
+    """The result of planning or applying a set-up.
+
+    `conflicts` name what the file asks for and no change can reach, such as fewer partitions.
+
+    `notes` are for people, and mean no failure: for example that a password could not be compared."""
+
+    changes: list[Change] = field(default_factory=list)
+    conflicts: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class Step:
+    """A change, and the function that makes it.
+
+    `make` returns False if another run has been faster. Anything else means that it has made the change."""
+
+    change: Change
+    make: Callable[[], bool | None]
+
+
+@dataclass(slots=True)
+class Plan:
+    """The steps that apply a set-up. Making a plan changes nothing."""
+
+    steps: list[Step] = field(default_factory=list)
+    conflicts: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+    def add(self, change: Change, make: Callable[[], bool | None]) -> None:
+        self.steps.append(Step(change, make))
+
+
+@contextmanager
+def refused_at(place: Place) -> Iterator[None]:
+    """If the broker refuses a request because of what it asks for, raise a SetupError for this place."""
+    try:
+        yield
+    except KafkaError as error:
+        if error.code not in _MISTAKES:
+            raise
+        raise SetupError(place, error.message or error.code.name, code=error.code) from None

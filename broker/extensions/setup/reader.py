@@ -1,0 +1,335 @@
+"""Reads a set-up file, and finds the mistakes that need no broker. docs/guides/setup-file.md describes the keys."""
+
+from __future__ import annotations
+
+import math
+import os
+import re
+from collections.abc import Iterator, Mapping
+from graphlib import CycleError, TopologicalSorter
+from itertools import product
+
+from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
+from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
+from millstream.broker.config.text_files import TextFileError, read_text_file
+from millstream.broker.extensions.schemas.record_lines import InputFormat
+from millstream.broker.extensions.setup.description import (
+    Count,
+    Group,
+    Place,
+    Quota,
+    RecordsFile,
+    Setting,
+    Setup,
+    SetupError,
+    Subject,
+    Topic,
+    User,
+    suggestion,
+)
+from millstream.broker.extensions.setup.yaml_tree import Node, read_tree
+from millstream.broker.metadata import is_internal
+from millstream.broker.security import (
+    CLUSTER_NAME,
+    SCRAM_MECHANISMS,
+    Acl,
+    AclEffect,
+    Operation,
+    PatternType,
+    QuotaKey,
+    Resource,
+    host_problem,
+    word_of,
+)
+
+PARTITIONS_MAX = 2**31 - 1
+REPLICAS_MAX = 2**15 - 1
+ACLS_MAX = 100_000
+# The longest name that Kafka's records can hold.
+NAME_BYTES_MAX = 2**15 - 1
+DEFAULT_ENTITY = "<default>"
+
+_TOPIC_KEYS = ("partitions", "replicas", "settings", "records")
+_SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas")
+# What other tools call our keys, without capitals and punctuation.
+_OTHER_NAMES = {
+    "config": "settings",
+    "configs": "settings",
+    "configuration": "settings",
+    "replicationfactor": "replicas",
+    "messages": "records",
+    "principal": "allow",
+    "clientid": "client",
+}
+_SCHEMA_TYPES = ("avro", "json", "protobuf")
+_TYPE_OF_SUFFIX = {".avsc": "avro", ".avro": "avro", ".proto": "protobuf"}
+_LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
+_VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
+_RESOURCES = {"topics": Resource.TOPIC, "groups": Resource.GROUP, "transactional_ids": Resource.TRANSACTIONAL_ID}
+_ROLES = {"producer": PRODUCER_OPERATIONS, "consumer": CONSUMER_OPERATIONS}
+_OPERATIONS = {word_of(each): each for each in Operation}
+_ENTITY_KEYS = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
+
+
+def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Setup:
+    """Read a set-up file and its schemas. `environment` has the passwords. Raises SetupError."""
+    root = read_tree(os.fspath(path))
+    # As in compose files, keys with x- hold anchors.
+    own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
+    given = Node(root.place, root.name, own).fields(_SECTIONS)
+    topics, groups, schemas, users, acls, quotas = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
+    return Setup(
+        topics={node.name: _topic(node) for node in _named(topics)},
+        groups={node.name: _group(node) for node in _named(groups)},
+        schemas=_subjects(schemas),
+        users={node.name: _user(node, environment) for node in _named(users)},
+        acls=_acls(acls),
+        quotas={quota.entity: quota for quota in _quotas(quotas)},
+    )
+
+
+def _named(section: Node) -> Iterator[Node]:
+    for name, node in section.entries().items():
+        _check_length(name, node)
+        yield node
+
+
+def _check_length(name: str, node: Node) -> None:
+    if not 0 < len(name.encode()) <= NAME_BYTES_MAX:
+        raise node.mistake(f"a name must have 1 to {NAME_BYTES_MAX:,} bytes")
+
+
+def _name(node: Node) -> str:
+    _check_length(node.text(), node)
+    return node.text()
+
+
+def _path(node: Node) -> str:
+    """The file that a value names. It is relative to the set-up file."""
+    path = os.path.join(os.path.dirname(node.place.source), node.text())
+    if not os.path.isfile(path):
+        folder, name = os.path.split(path)
+        try:
+            hint = suggestion(name, os.listdir(folder or "."))
+        except (OSError, ValueError):
+            hint = ""
+        raise node.mistake(f"{path} is not a file" if os.path.exists(path) else f"{path} does not exist{hint}")
+    return path
+
+
+# --- topics and groups ---------------------------------------------------------------------------------------------
+
+
+def _topic(node: Node) -> Topic:
+    given = _with_settings(node, _TOPIC_KEYS)
+    partitions, replicas = (
+        read_count(given[key].place, key, given[key].text()) if key in given else None
+        for key in ("partitions", "replicas")
+    )
+    if "records" in given and is_internal(node.name):
+        raise given["records"].mistake(f"{node.name} belongs to the broker, so it cannot have first records")
+    records = _records(given["records"]) if "records" in given else None
+    return Topic(node.place, node.name, partitions, replicas, _settings(given.get("settings")), records)
+
+
+def read_count(place: Place, key: str, text: str) -> Count:
+    """The number of `partitions` or `replicas`. Raises SetupError."""
+    highest = PARTITIONS_MAX if key == "partitions" else REPLICAS_MAX
+    if not re.fullmatch("[0-9]{1,12}", text) or not 1 <= int(text) <= highest:
+        raise SetupError(place, f"{key} must be a whole number from 1 to {highest}, not {text!r}")
+    return Count(place, int(text))
+
+
+def _group(node: Node) -> Group:
+    return Group(node.place, node.name, _settings(_with_settings(node, ("settings",)).get("settings")))
+
+
+def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
+    """The fields of a topic or group. Two mistakes of indentation get their own advice."""
+    has_setting = isinstance(node.value, dict) and any("." in key for key in node.value)
+    if node.name in keys and (isinstance(node.value, str) or has_setting):
+        raise node.mistake(f"{node.name} belongs to the entry above it: indent it further")
+    for key, entry in node.entries().items():
+        if "." in key and not key.startswith("replication."):
+            raise entry.mistake(f"{key} is not a key of {node.name}; if it is a setting, put it below `settings:`")
+    return node.fields(keys, _OTHER_NAMES)
+
+
+def _settings(node: Node | None) -> dict[str, Setting]:
+    """Read the settings of a topic or group. A list becomes Kafka's list with commas."""
+    settings = {}
+    for entry in _named(node) if node else ():
+        items = entry.value if isinstance(entry.value, list) else [entry]
+        settings[entry.name] = Setting(entry.place, ",".join(item.text() for item in items))
+    return settings
+
+
+def _records(node: Node) -> RecordsFile:
+    if not isinstance(node.value, dict):
+        return RecordsFile(node.place, _path(node))
+    given = node.fields(("file", "format", "key_separator"))
+    if "file" not in given:
+        raise node.mistake("records needs a `file`")
+    kind = InputFormat(given["format"].word(list(InputFormat))) if "format" in given else InputFormat.VALUE
+    separator = given["key_separator"].text() if "key_separator" in given else None
+    if separator == "":
+        raise given["key_separator"].mistake("key_separator must not be empty")
+    if separator is not None and kind is InputFormat.JSON:
+        raise given["key_separator"].mistake("lines of the format json have their own keys: remove key_separator")
+    return RecordsFile(node.place, _path(given["file"]), kind, separator)
+
+
+# --- schemas -------------------------------------------------------------------------------------------------------
+
+
+def _subjects(section: Node) -> dict[str, Subject]:
+    subjects = {node.name: _subject(node) for node in _named(section)}
+    needed = {name: [each for each in one.references.values() if each in subjects] for name, one in subjects.items()}
+    try:
+        return {name: subjects[name] for name in TopologicalSorter(needed).static_order()}
+    except CycleError as error:
+        names = error.args[1]
+        raise SetupError(subjects[names[0]].place, f"the references form a circle: {', '.join(names)}") from None
+
+
+def _subject(node: Node) -> Subject:
+    keys = ("file", "type", "compatibility", "references")
+    given = {"file": node} if isinstance(node.value, str) else node.fields(keys)
+    if "file" not in given:
+        raise node.mistake(f"{node.name} needs a `file` with its schema")
+    path = _path(given["file"])
+    try:
+        text = read_text_file(path).replace("\r\n", "\n")
+    except OSError as error:
+        raise given["file"].mistake(f"cannot read {path}: {error.strerror}") from None
+    except TextFileError as error:
+        raise given["file"].mistake(f"{path} {error}") from None
+    suffix = os.path.splitext(path)[1].lower()
+    kind = given["type"].word(_SCHEMA_TYPES) if "type" in given else _TYPE_OF_SUFFIX.get(suffix)
+    if kind is None:
+        raise node.mistake(f"{node.name} needs a `type`: {', '.join(_SCHEMA_TYPES)}")
+    level = given["compatibility"].word(_LEVELS).upper() if "compatibility" in given else None
+    references = {each.name: _name(each) for each in _named(given["references"])} if "references" in given else {}
+    return Subject(node.place, node.name, kind.upper(), text, level, references)
+
+
+# --- users, ACLs and quotas ----------------------------------------------------------------------------------------
+
+
+def _user(node: Node, environment: Mapping[str, str]) -> User:
+    """Read one user. Errors name no key: after a missing space or quotation mark, it can be a part of the password."""
+    keys = ("password", "mechanisms")
+    given = node.entries()
+    for key, entry in given.items():
+        if key not in keys:
+            raise entry.mistake(f"a user has only the keys {' and '.join(keys)}{suggestion(key, keys)}")
+    if "password" not in given:
+        raise node.mistake("this user needs a `password`")
+    mechanisms = list(SCRAM_MECHANISMS)
+    if "mechanisms" in given:
+        mechanisms = list(dict.fromkeys(each.word(SCRAM_MECHANISMS) for each in given["mechanisms"].one_or_more()))
+    return User(node.place, node.name, _password(given["password"], environment), mechanisms)
+
+
+def _password(node: Node, environment: Mapping[str, str]) -> str:
+    text = node.text()
+    variable = _VARIABLE.fullmatch(text)
+    if variable is None:
+        # Otherwise the name of a variable would silently become the password.
+        if "${" in text or re.fullmatch(r"\$[A-Z_][A-Z0-9_]*", text):
+            raise node.mistake("for a password from the environment, write only ${NAME}")
+        if not text:
+            raise node.mistake("the password is empty")
+        return text
+    name = variable[1]
+    if not environment.get(name):
+        problem = "is empty" if name in environment else f"is not set{suggestion(name, environment)}"
+        raise node.mistake(f"the environment variable {name} {problem}")
+    try:
+        environment[name].encode()
+    except UnicodeEncodeError:
+        raise node.mistake(f"the environment variable {name} is not UTF-8 text") from None
+    return environment[name]
+
+
+def _acls(section: Node) -> dict[Acl, Place]:
+    acls: dict[Acl, Place] = {}
+    found = ((entry, acl) for entry in section.items() for acl in _acls_of_entry(entry))
+    for count, (node, acl) in enumerate(found):
+        if count >= ACLS_MAX:
+            raise node.mistake(f"the file has more than {ACLS_MAX:,} ACLs")
+        acls.setdefault(acl, node.place)
+    return acls
+
+
+def _acls_of_entry(node: Node) -> Iterator[Acl]:
+    given = node.fields(("allow", "deny", "operations", *_RESOURCES, "cluster", "pattern", "hosts"), _OTHER_NAMES)
+    if ("allow" in given) == ("deny" in given):
+        raise node.mistake("an entry of acls needs either `allow` or `deny`, such as `allow: User:alice`")
+    if "operations" not in given:
+        raise node.mistake("an entry of acls needs `operations`, such as producer, consumer, read or all")
+    effect = AclEffect.ALLOW if "allow" in given else AclEffect.DENY
+    principals = [_principal(each) for each in given[word_of(effect)].one_or_more()]
+    hosts = [_host(each) for each in given["hosts"].one_or_more()] if "hosts" in given else ["*"]
+    words = {each.word([*_ROLES, *_OPERATIONS]): None for each in given["operations"].one_or_more()}
+    pattern = given["pattern"].word(("literal", "prefixed")) if "pattern" in given else "literal"
+    for resource, name, named in _resources(node, given):
+        operations = [_OPERATIONS[word] for word in words if word in _OPERATIONS]
+        operations += [each for word in words if word in _ROLES for each in _ROLES[word].get(resource, ())]
+        if not operations:
+            raise named.mistake(f"a {' or '.join(words)} needs no permission for {named.name}: name the operations")
+        for subject in product([effect], principals, hosts):
+            yield from acls_for([subject], [(resource, name)], operations, PatternType[pattern.upper()])
+
+
+def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, str, Node]]:
+    resources = [
+        (resource, _name(each), each)
+        for key, resource in _RESOURCES.items()
+        if key in given
+        for each in given[key].one_or_more()
+    ]
+    if "cluster" in given and given["cluster"].word(("true", "false")) == "true":
+        resources.append((Resource.CLUSTER, CLUSTER_NAME, given["cluster"]))
+    if not resources:
+        raise entry.mistake(f"an entry of acls needs {', '.join(_RESOURCES)} or `cluster: true`")
+    return resources
+
+
+def _principal(node: Node) -> str:
+    if isinstance(node.value, dict):
+        raise node.mistake("write a principal without a space after the colon, such as User:alice")
+    text = _name(node)
+    kind, separator, name = text.partition(":")
+    if not separator:
+        raise node.mistake(f"{text} is not a principal; did you mean User:{text}?")
+    if not kind or not name or (kind.lower() == "user" and kind != "User"):
+        raise node.mistake(f"{text} is not a principal; did you mean User:{name or 'NAME'}?")
+    return text
+
+
+def _host(node: Node) -> str:
+    if problem := host_problem(_name(node)):
+        raise node.mistake(problem)
+    return node.text()
+
+
+def _quotas(section: Node) -> Iterator[Quota]:
+    places: dict[Entity, Place] = {}
+    for node in section.items():
+        given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
+        names = {kind: _name(given[key]) for key, kind in _ENTITY_KEYS.items() if key in given}
+        entity = frozenset((kind, None if name == DEFAULT_ENTITY else name) for kind, name in names.items())
+        values = {key: _rate(entry) for key, entry in given.items() if key not in _ENTITY_KEYS}
+        if not entity or not values:
+            raise node.mistake("an entry of quotas needs a user, client or ip, and a quota such as producer_byte_rate")
+        if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
+            raise node.mistake(f"line {first.line} already has the quotas for these clients")
+        yield Quota(node.place, entity, values)
+
+
+def _rate(node: Node) -> float:
+    text = node.text()
+    if not re.fullmatch(r"[0-9]+(\.[0-9]+)?([eE]\+?[0-9]+)?", text) or not 0 < float(text) < math.inf:
+        raise node.mistake(f"{node.name} must be a number above 0 without a unit, such as 1048576, not {text!r}")
+    return float(text)

@@ -1,0 +1,281 @@
+"""The plan for topics, and for the settings of topics and groups."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from functools import partial
+
+from millstream.broker.client.client import Client
+from millstream.broker.client.configs import Alterations, alter_configs, describe_many_configs
+from millstream.broker.client.errors import Unreachable, check
+from millstream.broker.client.topics import add_partitions, create_topic
+from millstream.broker.config.group_configs import ACCEPTED_GROUP_DEFINITIONS, DEAD_LETTER_QUEUE
+from millstream.broker.config.topic_configs import REMOVED_TOPIC_SETTINGS, TOPIC_DEFINITIONS
+from millstream.broker.extensions.setup.description import Group, Setting, SetupError, Topic, suggestion
+from millstream.broker.extensions.setup.plan import Change, Plan, refused_at
+from millstream.broker.text import count_text
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.config_numbers import ConfigSource, ConfigType, ResourceType
+from millstream.protocol.messages.configs import DescribeConfigsResourceResult
+from millstream.protocol.messages.metadata import (
+    MetadataRequest,
+    MetadataRequestTopic,
+    MetadataResponse,
+    MetadataResponseTopic,
+)
+
+BROKER_DEFAULT = -1
+# Brokers learn of a new topic within milliseconds.
+VISIBLE_INTERVAL_S = 0.01
+
+_NUMBERS: Mapping[int, Callable[[str], float]] = {
+    ConfigType.SHORT: int,
+    ConfigType.INT: int,
+    ConfigType.LONG: int,
+    ConfigType.DOUBLE: float,
+}
+
+Described = Mapping[str, DescribeConfigsResourceResult]
+
+
+@dataclass(frozen=True, slots=True)
+class TopicState:
+    """A topic as it will be after the plan. `present_partitions` is 0 if it does not exist yet."""
+
+    present_partitions: int
+    partitions: int
+    settings: Mapping[str, str | None]
+
+
+def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict[str, TopicState]:
+    check_collisions(topics)
+    existing = _existing(client, list(topics)) if topics else {}
+    wanted = [name for name in existing if topics[name].settings or topics[name].records]
+    described = describe_many_configs(client, ResourceType.TOPIC, wanted)
+    return {
+        name: _plan_existing(plan, client, topic, existing[name], described.get(name, {}))
+        if name in existing
+        else _plan_new(plan, client, topic)
+        for name, topic in topics.items()
+    }
+
+
+def check_collisions(topics: Mapping[str, Topic]) -> None:
+    """Raises SetupError if two names differ only in `.` and `_`.
+
+    The broker would only refuse the second topic when the first one exists."""
+    seen: dict[str, Topic] = {}
+    for name, topic in topics.items():
+        if (other := seen.setdefault(name.replace(".", "_"), topic)) is not topic:
+            raise SetupError(topic.place, f"the topics {other.name} and {name} collide: `.` and `_` count as equal")
+
+
+def _existing(client: Client, names: Sequence[str]) -> dict[str, MetadataResponseTopic]:
+    existing = {}
+    for found in client.retry(lambda: client.metadata(names)).topics:
+        if found.error_code not in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
+            check(found.error_code, None, about=f"topic {found.name}")
+            existing[found.name or ""] = found
+    return existing
+
+
+def _plan_new(plan: Plan, client: Client, topic: Topic) -> TopicState:
+    settings = _values(topic.settings)
+    create = partial(
+        create_topic,
+        client,
+        topic.name,
+        partitions=topic.partitions.number if topic.partitions else BROKER_DEFAULT,
+        replication_factor=topic.replicas.number if topic.replicas else BROKER_DEFAULT,
+        configs=settings,
+    )
+    state = TopicState(0, topic.partitions.number if topic.partitions else 1, settings)
+    with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
+        result = create(validate_only=True)
+        defaults = {each.name: each.value for each in result.configs or ()}
+        state = TopicState(0, max(state.partitions, result.num_partitions), {**defaults, **settings})
+
+    def make() -> bool:
+        with _refused(topic, TOPIC_DEFINITIONS), _unless(ErrorCode.TOPIC_ALREADY_EXISTS):
+            create()
+            return True
+        return False
+
+    counts = [(topic.partitions, "partition"), (topic.replicas, "replica")]
+    details = [count_text(count.number, noun) for count, noun in counts if count]
+    details += [f"{name}={value}" for name, value in settings.items()]
+    plan.add(Change("create", "topic", topic.name, ", ".join(details)), make)
+    return state
+
+
+def _plan_existing(
+    plan: Plan, client: Client, topic: Topic, found: MetadataResponseTopic, described: Described
+) -> TopicState:
+    present = len(found.partitions)
+    wanted = topic.partitions.number if topic.partitions else present
+    if topic.partitions and wanted < present:
+        plan.conflicts.append(
+            f"{topic.partitions.place}: topic {topic.name} has {present} partitions, not {wanted}, and partitions "
+            "cannot be removed"
+        )
+    if wanted > present:
+        add = partial(_add_partitions, client, topic, wanted)
+        add(validate_only=True)
+        plan.add(Change("alter", "topic", topic.name, f"{wanted} partitions (was {present})"), add)
+    replicas = {len(partition.replica_nodes) for partition in found.partitions}
+    if topic.replicas and replicas != {topic.replicas.number}:
+        plan.conflicts.append(
+            f"{topic.replicas.place}: topic {topic.name} has a replication factor of "
+            f"{' or '.join(map(str, sorted(replicas)))}, not {topic.replicas.number}. "
+            "`millstream partitions move` changes replicas"
+        )
+    _plan_settings(plan, client, topic, described)
+    settings = {name: each.value for name, each in described.items()} | _values(topic.settings)
+    return TopicState(present, max(present, wanted), settings)
+
+
+def _add_partitions(client: Client, topic: Topic, count: int, *, validate_only: bool = False) -> bool:
+    with _refused(topic, TOPIC_DEFINITIONS):
+        try:
+            add_partitions(client, topic.name, count, validate_only=validate_only)
+        except KafkaError as error:
+            if error.code is not ErrorCode.INVALID_PARTITIONS:
+                raise
+            # Another run may have added them. Otherwise the broker's reason counts.
+            try:
+                wait_for_topics(client, [topic])
+            except KafkaError:
+                raise error from None
+            return False
+    return True
+
+
+def wait_for_topics(client: Client, topics: Sequence[Topic]) -> None:
+    """Wait until each broker that can be reached knows all partitions of these topics."""
+    request = MetadataRequest(
+        topics=[MetadataRequestTopic(name=topic.name) for topic in topics], allow_auto_topic_creation=False
+    )
+
+    def check_broker(node_id: int) -> None:
+        try:
+            response = client.broker(node_id).send(request, MetadataResponse)
+        except Unreachable:
+            client.disconnect()
+            return
+        counts = {found.name: len(found.partitions) for found in response.topics}
+        for topic in topics:
+            if counts.get(topic.name, 0) < (topic.partitions.number if topic.partitions else 1):
+                message = f"broker {node_id} does not know all partitions of topic {topic.name} yet"
+                raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message)
+
+    for node_id in client.retry(client.brokers) if topics else ():
+        client.retry(partial(check_broker, node_id), interval_s=VISIBLE_INTERVAL_S)
+
+
+# --- settings ------------------------------------------------------------------------------------------------------
+
+
+def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics: Collection[str]) -> None:
+    """Plan the settings of groups. `topics` are those of the file."""
+    names = [name for name, group in groups.items() if group.settings]
+    described = describe_many_configs(client, ResourceType.GROUP, names)
+    for name in names:
+        _plan_settings(plan, client, groups[name], described.get(name, {}))
+        queue = groups[name].settings.get(DEAD_LETTER_QUEUE)
+        # Brokers accept any name here, because the topic may be created later.
+        if queue and queue.value and queue.value not in topics and not _existing(client, [queue.value]):
+            plan.notes.append(f"{queue.place}: there is no topic {queue.value} yet{suggestion(queue.value, topics)}")
+
+
+def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: Described) -> None:
+    """Plan the settings of a topic or group.
+
+    A value that only equals the broker's default is set, too: the default can change."""
+    known: Collection[str]
+    if isinstance(owner, Topic):
+        kind, source, known = ResourceType.TOPIC, ConfigSource.TOPIC, TOPIC_DEFINITIONS
+    else:
+        kind, source, known = ResourceType.GROUP, ConfigSource.GROUP, ACCEPTED_GROUP_DEFINITIONS
+    own = {name: each for name, each in described.items() if each.config_source == source}
+    different = {
+        name: value
+        for name, value in _values(owner.settings).items()
+        if (name not in own or not _is_equal(own[name], value))
+        and (name in described or name not in REMOVED_TOPIC_SETTINGS)
+    }
+    if not different:
+        return
+
+    def alter(*, validate_only: bool = False) -> None:
+        with _refused(owner, {*known, *described}):
+            alter_configs(client, kind, owner.name, Alterations(set=different), validate_only=validate_only)
+
+    alter(validate_only=True)
+    details = [
+        f"{name}={value}" + (f" (was {own[name].value})" if name in own else "") for name, value in different.items()
+    ]
+    plan.add(Change("alter", kind.name.lower(), owner.name, ", ".join(details)), alter)
+
+
+def _is_equal(present: DescribeConfigsResourceResult, text: str) -> bool:
+    """Brokers show `true` for `TRUE`, `10` for `010` and `a,b` for `a, b`."""
+    value, text = (present.value or "").strip(), text.strip()
+    if present.config_type in _NUMBERS:
+        try:
+            return _NUMBERS[present.config_type](value) == _NUMBERS[present.config_type](text) and "_" not in text
+        except ValueError:
+            return False
+    if present.config_type == ConfigType.BOOLEAN:
+        return value.lower() == text.lower()
+    if present.config_type == ConfigType.LIST:
+        return _items(value) == _items(text)
+    return value == text
+
+
+def _items(text: str) -> list[str]:
+    return list(dict.fromkeys(item.strip() for item in text.split(",") if item.strip()))
+
+
+def _values(settings: Mapping[str, Setting]) -> dict[str, str]:
+    return {name: setting.value for name, setting in settings.items()}
+
+
+@contextmanager
+def _refused(owner: Topic | Group, known: Collection[str]) -> Iterator[None]:
+    """Like `refused_at`, with the line of the number or setting that the broker names. Kafka suggests no names."""
+    try:
+        yield
+    except KafkaError as error:
+        message, place = error.message or error.code.name, owner.place
+        reason = message.removeprefix(f"{type(owner).__name__.lower()} {owner.name}")
+        positions = {
+            name: found.start()
+            for name in owner.settings
+            if (found := re.search(rf"(?<![\w.]){re.escape(name)}(?!\.?\w)", reason))
+        }
+        if error.code is ErrorCode.INVALID_CONFIG and positions:
+            name = min(positions, key=positions.__getitem__)
+            place = owner.settings[name].place
+            if name not in known and "did you mean" not in message:
+                message += suggestion(name, known)
+        elif isinstance(owner, Topic):
+            counts = {
+                ErrorCode.INVALID_PARTITIONS: owner.partitions,
+                ErrorCode.INVALID_REPLICATION_FACTOR: owner.replicas,
+            }
+            place = (counts.get(error.code) or owner).place
+        with refused_at(place):
+            raise KafkaError(error.code, message) from None
+
+
+@contextmanager
+def _unless(code: ErrorCode) -> Iterator[None]:
+    """Leave the block without an exception after this error."""
+    try:
+        yield
+    except KafkaError as error:
+        if error.code is not code:
+            raise

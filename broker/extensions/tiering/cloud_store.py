@@ -1,0 +1,124 @@
+"""An `ObjectStore` on S3, Google Cloud Storage or Azure, with the library obstore."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+
+from millstream.broker.config import ConfigError
+from millstream.broker.extensions.tiering.cloud_options import (
+    CLIENT_OPTIONS,
+    UPLOAD_PART_BYTES,
+    UPLOAD_PARTS_MAX,
+    first_line,
+    open_stores,
+)
+from millstream.broker.extensions.tiering.folder_store import open_folder
+from millstream.broker.extensions.tiering.loading_cache import LoadLimit
+from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError
+from millstream.broker.installation import how_to_install_extra
+
+logger = logging.getLogger(__name__)
+
+# How many objects are deleted concurrently. Not every provider can delete several with one request.
+DELETES_AT_ONCE = 10
+# How many large objects are written at the same time, at most. There are fewer on a slow link.
+UPLOADS_MAX = 64
+
+
+class CloudStore:
+    def __init__(self, url: str, options: Mapping[str, str]) -> None:
+        """`options` are those of obstore. Raises ConfigError."""
+        try:
+            import obstore
+        except ImportError:
+            raise ConfigError(
+                f"tiered storage needs the package obstore: {how_to_install_extra('tiered')}",
+                key="remote.log.storage.system.enable",
+            ) from None
+        self._obstore = obstore
+        self._errors = (obstore.exceptions.BaseError, OSError, ValueError)
+        self._store, self._uploads = open_stores(obstore, url, options)
+        self._uploads_max = UPLOADS_MAX
+        self._upload_limit = LoadLimit(lambda: self._uploads_max)
+
+    async def put(self, key: str, parts: AsyncIterator[bytes]) -> None:
+        with self._translated(key):
+            first, second = await anext(parts, b""), await anext(parts, None)
+            if second is None:
+                await self._put(key, first)  # an upload in parts takes three requests or more
+                return
+            async with self._upload_limit:
+                try:
+                    await self._put(key, _chain(first, second, parts))
+                except Exception:
+                    # On a slow link, each request may have failed because of the others.
+                    self._uploads_max = max(1, self._uploads_max // 2)
+                    raise
+                self._uploads_max = min(UPLOADS_MAX, self._uploads_max + 1)
+
+    async def _put(self, key: str, content: bytes | AsyncIterator[bytes]) -> None:
+        await self._obstore.put_async(
+            self._uploads, key, content, chunk_size=UPLOAD_PART_BYTES, max_concurrency=UPLOAD_PARTS_MAX
+        )
+
+    async def get_range(self, key: str, start: int, end: int) -> bytes:
+        with self._translated(key):
+            return bytes(await self._obstore.get_range_async(self._store, key, start=start, end=end))
+
+    async def list(self, prefix: str) -> list[str]:
+        with self._translated(prefix):
+            keys: list[str] = []
+            async for some in self._obstore.list(self._store, prefix):
+                keys += [entry["path"] for entry in some]
+            return keys
+
+    async def delete(self, keys: Sequence[str]) -> None:
+        for start in range(0, len(keys), DELETES_AT_ONCE):
+            await asyncio.gather(*(self._delete(key) for key in keys[start : start + DELETES_AT_ONCE]))
+
+    async def _delete(self, key: str) -> None:
+        try:
+            with self._translated(key):
+                await self._obstore.delete_async(self._store, key)
+        except ObjectMissing:
+            pass
+
+    async def head(self, key: str) -> int | None:
+        try:
+            with self._translated(key):
+                size: int = (await self._obstore.head_async(self._store, key))["size"]
+                return size
+        except ObjectMissing:
+            return None
+
+    @contextmanager
+    def _translated(self, key: str) -> Iterator[None]:
+        try:
+            yield
+        except (self._obstore.exceptions.NotFoundError, FileNotFoundError) as error:
+            raise ObjectMissing(f"{key} does not exist") from error
+        except self._errors as error:
+            raise ObjectStoreError(f"{key}: {first_line(error)}") from error
+
+
+async def _chain(first: bytes, second: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    yield first
+    yield second
+    async for part in rest:
+        yield part
+
+
+def open_object_store(url: str, options: Mapping[str, str]) -> ObjectStore:
+    """Open the store that `rsm.config.*` describes. `options` are those of obstore. Raises ConfigError."""
+    if url.startswith("memory:"):
+        logger.warning("rsm.config.url=%s is only for tests: records that were copied are lost with this process", url)
+    if not url.lower().startswith("file:"):
+        return CloudStore(url, options)
+    unknown = options.keys() - CLIENT_OPTIONS  # a folder needs no HTTP client, so these have no effect
+    if unknown:
+        name = f"rsm.config.{min(unknown)}"
+        raise ConfigError(f"{name} has no meaning for a folder (rsm.config.url={url}): remove it", key=name)
+    return open_folder(url)

@@ -1,0 +1,167 @@
+"""Copies the closed segments of a partition to the object store, one after another.
+
+A segment is copied when all of its records are committed and belong to no open transaction. Making its remote segment
+has these steps:
+
+1. The controller adds it to the metadata as started. Only then are objects written.
+2. The objects are written. Their names have an id that no other attempt has.
+3. The controller marks the remote segment as finished. Now readers use it, and brokers may delete their files.
+
+If a step fails, the next attempt begins again with a new id. The metadata still names the objects of the failed one,
+so that a leader deletes them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass, field
+from random import Random
+
+import msgspec
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.tiering.object_store import INDEXES, LOG, ObjectStore, SegmentIndexes, object_key
+from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
+from millstream.broker.log import LogConfig, OpenSegment, SegmentSource, check_segment, closed_segments
+from millstream.broker.metadata import RemoteChange, RemoteLog, RemoteSegment, is_internal
+from millstream.broker.partition import Partition
+from millstream.broker.platform.clock import Clock
+
+logger = logging.getLogger(__name__)
+
+# Bytes of a segment file that are read at once.
+PART_BYTES = 1024 * 1024
+
+
+@dataclass(slots=True)
+class CopyCounts:
+    """What this broker has copied since it started, by topic."""
+
+    bytes: Counter[str] = field(default_factory=Counter)
+    attempts: Counter[str] = field(default_factory=Counter)
+    errors: Counter[str] = field(default_factory=Counter)
+
+
+class CopyRate:
+    """Limits the bytes per second of all uploads together."""
+
+    def __init__(self, bytes_per_second: Callable[[], int], clock: Clock) -> None:
+        self._bytes_per_second = bytes_per_second
+        self._clock = clock
+        self._free_at_ms = 0.0
+
+    async def wait_for(self, size_bytes: int) -> None:
+        """Return when `size_bytes` more may be sent."""
+        now_ms = self._clock.monotonic_ms()
+        begins_ms = max(self._free_at_ms, now_ms)
+        self._free_at_ms = begins_ms + size_bytes * 1000 / self._bytes_per_second()
+        if begins_ms > now_ms:
+            await asyncio.sleep((begins_ms - now_ms) / 1000)  # enforces the rate; nothing depends on when it ends
+
+
+class Copier:
+    def __init__(
+        self,
+        store: ObjectStore,
+        requests: RemoteLogRequests,
+        *,
+        config: Callable[[], BrokerConfig],
+        clock: Clock,
+        rng: Random,
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._clock = clock
+        self._rng = rng
+        self._rate = CopyRate(lambda: config().remote_log_manager_copy_max_bytes_per_second, clock)
+        self.counts = CopyCounts()
+
+    def next_segment(self, leadership: Leadership, remote_log: RemoteLog) -> SegmentSource | None:
+        """The segment to copy now. None if there is none."""
+        partition = leadership.partition
+        log = partition.log
+        if not is_copied(partition) or log.failure or log.active.base_offset <= remote_log.end_offset:
+            return None
+        for source in closed_segments(
+            log, max(remote_log.end_offset, log.log_start_offset), partition.last_stable_offset
+        ):
+            return source if not source.segment.damage and is_due(source, log.config, self._clock.now_ms()) else None
+        return None
+
+    async def copy(self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource) -> None:
+        """Check a closed segment, and upload it as a remote segment unless it is damaged.
+
+        Raises KafkaError, ObjectStoreError or StorageError."""
+        # Never upload damage: all replicas delete their files after the upload, so nothing could repair it.
+        if not await check_segment(source.log, source.segment) or source.segment.damage:
+            return
+        start_offset = max(remote_log.end_offset, source.base_offset, leadership.partition.log.log_start_offset)
+        segment = RemoteSegment(
+            segment_id=self._rng.randbytes(16),
+            leader_epoch=leadership.leader_epoch,
+            base_offset=source.base_offset,
+            start_offset=start_offset,
+            end_offset=source.end_offset,
+            size_bytes=source.size_bytes,
+            max_timestamp=source.segment.max_timestamp,
+            copied_ms=self._clock.now_ms(),
+            epochs=tuple(source.leader_epochs(start_offset)),
+        )
+        topic = leadership.partition.topic
+        self.counts.attempts[topic] += 1
+        opened = source.open()
+        try:
+            await self._requests.send(leadership, RemoteChange.START_COPY, segment=segment)
+            await self._put_objects(leadership, segment, opened)
+            await self._requests.send(leadership, RemoteChange.FINISH_COPY, segments=[segment])
+        except Exception:
+            self.counts.errors[topic] += 1
+            raise
+        finally:
+            opened.close()
+        logger.info(
+            "%s: copied the offsets %d to %d to the object store (%d bytes)",
+            leadership.partition,
+            segment.start_offset,
+            segment.end_offset - 1,
+            segment.size_bytes,
+        )
+
+    async def _put_objects(self, leadership: Leadership, segment: RemoteSegment, opened: OpenSegment) -> None:
+        topic, topic_id = leadership.partition.topic, leadership.partition.topic_id
+        partition = leadership.partition.index
+        offset_index, time_index, transaction_index, producer_snapshot = await in_worker(opened.read_indexes)
+        indexes = SegmentIndexes(offset_index, time_index, transaction_index, producer_snapshot, opened.leader_epochs)
+        await self._store.put(object_key(topic_id, partition, segment, INDEXES), _once(msgspec.msgpack.encode(indexes)))
+        await self._store.put(object_key(topic_id, partition, segment, LOG), self._read(topic, opened))
+
+    async def _read(self, topic: str, opened: OpenSegment) -> AsyncIterator[bytes]:
+        for position in range(0, opened.size_bytes, PART_BYTES):
+            length = min(PART_BYTES, opened.size_bytes - position)
+            await self._rate.wait_for(length)
+            yield await in_worker(opened.read, length, position)
+            self.counts.bytes[topic] += length
+
+
+def is_copied(partition: Partition) -> bool:
+    """Whether new segments are copied. As in Kafka, internal topics are not: coordinators load them from the disk."""
+    return partition.log.config.is_copied and not is_internal(partition.topic)
+
+
+async def _once(data: bytes) -> AsyncIterator[bytes]:
+    yield data
+
+
+def is_due(source: SegmentSource, config: LogConfig, now_ms: int) -> bool:
+    """Whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` allows the upload. -1 stands for the local retention."""
+    lag_ms, lag_bytes = config.remote_copy_lag_ms, config.remote_copy_lag_bytes
+    if lag_ms == -1:
+        lag_ms = config.effective_local_retention_ms
+    if lag_bytes == -1:
+        lag_bytes = config.effective_local_retention_bytes
+    is_old = lag_ms == 0 or 0 < lag_ms <= now_ms - source.segment.age_timestamp
+    return is_old or 0 <= lag_bytes <= source.following_bytes

@@ -1,0 +1,271 @@
+"""Keeps the remote segments of one partition up to date, and deletes those of deleted topics.
+
+Only the leader of a partition does this, one step after another.
+"""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from millstream.broker.extensions.tiering.copier import Copier
+from millstream.broker.extensions.tiering.object_store import (
+    ObjectStore,
+    ObjectStoreError,
+    epoch_of_key,
+    object_keys,
+    partition_prefix,
+    segment_id_of_key,
+    topic_prefix,
+)
+from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
+from millstream.broker.log import LeaderEpochs, PartitionLog
+from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
+from millstream.broker.platform.clock import ExpiryClock
+from millstream.protocol.errors import KafkaError
+
+logger = logging.getLogger(__name__)
+
+# A leader searches for leftovers when it is elected, and again after this number of checks: a former leader may have
+# been writing an object at the first search. By default this is after ten minutes, and then every day.
+LEFTOVERS_AGAIN_CHECKS = 20
+LEFTOVERS_INTERVAL_CHECKS = 2880
+# How many segments are deleted before the metadata forgets them. After an error, only these are deleted again.
+DELETED_AT_ONCE = 100
+# After a failed deletion, this number of checks only uploads segments. The store may refuse deletions for a long time,
+# and without uploads, the disk would fill up.
+DELETION_AGAIN_CHECKS = 20
+
+Step = Callable[[], Awaitable[None]]
+
+
+class RemoteLogMaintenance:
+    """Maintains the remote segments of a partition while this broker leads it in one leader epoch."""
+
+    def __init__(
+        self,
+        leadership: Leadership,
+        *,
+        store: ObjectStore,
+        requests: RemoteLogRequests,
+        copier: Copier,
+        remote_log: Callable[[], RemoteLog],
+        clock: ExpiryClock,
+        check_interval_ms: int,
+    ) -> None:
+        """`remote_log` returns what the metadata lists now."""
+        self.leadership = leadership
+        self._store = store
+        self._requests = requests
+        self._copier = copier
+        self._remote_log = remote_log
+        self._clock = clock
+        self._check_interval_ms = check_interval_ms
+        self._has_searched = False
+        self._next_search_ms = self._next_deletion_ms = clock.monotonic_ms()
+
+    def next_step(self) -> Step | None:
+        """Returns the step that is due now, or None.
+
+        Call the result at once, or not at all. Its errors are KafkaError, ObjectStoreError and StorageError."""
+        leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
+        partition = leadership.partition
+        log = partition.log
+        if not leadership.is_current or log.failure:
+            return None
+        if remote_log.copying:
+            return partial(requests.send, leadership, RemoteChange.ABANDON_COPIES, segments=remote_log.copying)
+        if remote_log.deleting and self._clock.monotonic_ms() >= self._next_deletion_ms:
+            return partial(self._delete, remote_log.deleting[:DELETED_AT_ONCE])
+        if not log.config.remote_storage_enable:
+            return partial(requests.send, leadership, RemoteChange.DISCARD) if remote_log.end_offset else None
+        shared = shared_end_offset(
+            remote_log, log.leader_epochs, log_start_offset=log.log_start_offset, log_end_offset=log.log_end_offset
+        )
+        if shared < remote_log.end_offset:
+            return partial(self._trim, remote_log, shared)
+        if remote_log.segments and log.log_start_offset > remote_log.end_offset:
+            return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
+        expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms())
+        if expired:
+            return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
+        if remote_log.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
+            return self._remove_leftovers
+        source = self._copier.next_segment(leadership, remote_log)
+        return None if source is None else partial(self._copier.copy, leadership, remote_log, source)
+
+    async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
+        partition = self.leadership.partition
+        self._next_deletion_ms = self._after(DELETION_AGAIN_CHECKS)
+        await self._store.delete(
+            [key for segment in segments for key in object_keys(partition.topic_id, partition.index, segment)]
+        )
+        self._next_deletion_ms = self._after(0)
+        await self._requests.send(self.leadership, RemoteChange.FINISH_DELETION, segments=segments)
+        logger.info("%s: deleted %d segments from the object store", partition, len(segments))
+
+    async def _trim(self, remote_log: RemoteLog, end_offset: int) -> None:
+        logger.error(
+            "%s: the copies up to offset %d differ from this log after offset %d, because of an unclean election; they "
+            "are replaced",
+            self.leadership.partition,
+            remote_log.end_offset,
+            end_offset,
+        )
+        await self._requests.send(self.leadership, RemoteChange.TRIM, offset=end_offset)
+
+    async def _remove_leftovers(self) -> None:
+        """Delete objects that the metadata does not name: a former leader wrote them after it had been replaced.
+
+        The metadata of this leader names every remote segment that was started in its epoch or before, unless it was
+        deleted. Objects of later leaders are left alone, because this broker may be the one that was replaced."""
+        partition = self.leadership.partition
+        self._next_search_ms = self._after(LEFTOVERS_AGAIN_CHECKS)
+        keys = await self._store.list(partition_prefix(partition.topic_id, partition.index))
+        remote_log = self._remote_log()
+        known = {segment.segment_id for segment in (*remote_log.segments, *remote_log.copying, *remote_log.deleting)}
+        leftovers = [
+            key
+            for key in keys
+            if epoch_of_key(key) <= self.leadership.leader_epoch and segment_id_of_key(key) not in known
+        ]
+        if leftovers:
+            await self._store.delete(leftovers)
+            logger.info("%s: deleted %d leftovers from the object store", partition, len(leftovers))
+        if self._has_searched:
+            self._next_search_ms = self._after(LEFTOVERS_INTERVAL_CHECKS)
+        self._has_searched = True
+
+    def _after(self, checks: int) -> int:
+        """The time after this number of checks."""
+        return self._clock.monotonic_ms() + checks * self._check_interval_ms
+
+
+def expired_remote_segments(log: PartitionLog, remote_log: RemoteLog, now_ms: int) -> Sequence[RemoteSegment]:
+    """Returns the oldest segments that must be deleted, by `retention.ms` and `retention.bytes`."""
+    config = log.config
+    if not config.delete:
+        return ()
+    excess_bytes = 0
+    if config.retention_bytes >= 0:
+        excess_bytes = _size_bytes(log, remote_log) - config.retention_bytes
+    count = 0
+    for segment in remote_log.segments:
+        is_too_old = 0 <= config.retention_ms < now_ms - segment.age_timestamp
+        if not is_too_old and not excess_bytes >= segment.size_bytes > 0:
+            break
+        excess_bytes -= segment.size_bytes
+        count += 1
+    return remote_log.segments[:count]
+
+
+def _size_bytes(log: PartitionLog, remote_log: RemoteLog) -> int:
+    """The size of the whole partition. Segments that are on this disk, too, count once."""
+    remote_bytes = sum([segment.size_bytes for segment in remote_log.segments])
+    return remote_bytes + sum(
+        [
+            segment.size_bytes
+            for index, segment in enumerate(log.segments)
+            if log.segment_end_offset(index) > remote_log.end_offset
+        ]
+    )
+
+
+# Compares the log of a replica with the remote segments of its partition.
+#
+# After an unclean election (KIP-106), the new leader may lack records that its predecessor had copied, and then write
+# others at the same offsets. Leader epochs show where the two histories part, as they do between replicas (KIP-101).
+
+
+def shared_end_offset(
+    remote_log: RemoteLog, leader_epochs: LeaderEpochs, *, log_start_offset: int, log_end_offset: int
+) -> int:
+    """Returns the exclusive offset up to which the remote segments have the same records as a log.
+
+    `leader_epochs` are those of the log. Usually the result is `remote_log.end_offset`. Records before the start of the
+    log count as shared."""
+    end_offset = remote_log.end_offset
+    if not remote_log.segments or end_offset <= log_start_offset:
+        return end_offset
+    entries = leader_epochs.entries
+    end_offset = min(end_offset, log_end_offset)
+    while end_offset > max(log_start_offset, remote_log.segments[0].start_offset):
+        epoch, first_offset = _epoch_at(entries, end_offset - 1)
+        remote_epoch, first_remote_offset = _epoch_at(_remote_epochs(remote_log, end_offset - 1), end_offset - 1)
+        if epoch == remote_epoch:
+            break
+        # The histories differ from the later of these two starts on, and may still differ before it.
+        end_offset = max(first_offset, first_remote_offset)
+    return end_offset
+
+
+def _remote_epochs(remote_log: RemoteLog, offset: int) -> Sequence[tuple[int, int]]:
+    index = bisect_right(remote_log.segments, offset, key=lambda segment: segment.start_offset) - 1
+    return remote_log.segments[index].epochs
+
+
+def _epoch_at(epochs: Sequence[tuple[int, int]], offset: int) -> tuple[int, int]:
+    """Returns the epoch in which `offset` was written, and its first offset."""
+    index = bisect_right(epochs, offset, key=lambda entry: entry[1]) - 1
+    return epochs[index] if index >= 0 else (-1, 0)
+
+
+# Deletes the objects of deleted topics. The active broker with the lowest id does this for the cluster.
+#
+# During a change of brokers, two of them may do it at once. Deleting an object twice is harmless.
+
+# A former leader may still be writing an object. The metadata forgets a topic after this number of checks that found no
+# objects, by default after ten minutes.
+EMPTY_CHECKS = 20
+
+
+class DeletedTopics:
+    def __init__(
+        self,
+        store: ObjectStore,
+        requests: RemoteLogRequests,
+        *,
+        node_id: int,
+        publisher: MetadataPublisher,
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._node_id = node_id
+        self._publisher = publisher
+        # How many checks in a row have found no objects, by topic id.
+        self._empty_checks: dict[bytes, int] = {}
+        # Whether the last check failed, so that an outage is logged once.
+        self._has_failed = False
+
+    async def remove(self) -> None:
+        """Delete the objects of deleted topics, and tell the controller which topics have no objects any more."""
+        image = self._publisher.image
+        deleted = {topic_id for topic_id, _ in image.remote_logs if topic_id not in image.topics_by_id}
+        self._empty_checks = {topic_id: count for topic_id, count in self._empty_checks.items() if topic_id in deleted}
+        if not deleted:
+            return
+        active = [node_id for node_id, broker in image.brokers.items() if broker.is_active]
+        if self._node_id != min(active, default=None):
+            return
+        for topic_id in sorted(deleted):
+            try:
+                await self._remove(topic_id)
+            except (KafkaError, ObjectStoreError) as error:
+                if not self._has_failed:
+                    logger.error("the objects of a deleted topic cannot be deleted; trying again: %s", error)
+                self._has_failed = True
+                return
+        self._has_failed = False
+
+    async def _remove(self, topic_id: bytes) -> None:
+        keys = await self._store.list(topic_prefix(topic_id))
+        if keys:
+            await self._store.delete(keys)
+            self._empty_checks.pop(topic_id, None)
+            logger.info("deleted %d objects of a deleted topic from the object store", len(keys))
+            return
+        self._empty_checks[topic_id] = self._empty_checks.get(topic_id, 0) + 1
+        if self._empty_checks[topic_id] >= EMPTY_CHECKS:
+            await self._requests.forget_topic(topic_id)

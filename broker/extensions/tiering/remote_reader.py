@@ -1,0 +1,294 @@
+"""Reads the records that a partition has only in object storage.
+
+The metadata image tells every node which segments were copied, so any replica can read them. Errors of the store reach
+the client as KAFKA_STORAGE_ERROR, which clients retry.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError
+from millstream.broker.extensions.tiering.segment_objects import CHUNK_BYTES, SegmentObjectReader, SegmentObjects
+from millstream.broker.log import (
+    AbortedTransaction,
+    EarlierRecords,
+    LeaderEpochs,
+    ProducerStates,
+    TimestampOffset,
+    replay_batches,
+)
+from millstream.broker.metadata import RemoteLog, RemoteSegment
+from millstream.broker.partition import IsolationLevel, Partition
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import read_records
+from millstream.wal import CorruptionError
+
+logger = logging.getLogger(__name__)
+
+DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024
+
+
+@dataclass(slots=True)
+class RemoteRead:
+    """Whole batches. `end_offset` is the offset of the next read."""
+
+    records: bytes | memoryview
+    end_offset: int
+    aborted: list[AbortedTransaction] = field(default_factory=list)
+
+
+class RemoteReader:
+    """Reads the remote logs of partitions. All methods raise KafkaError."""
+
+    def __init__(
+        self,
+        store: ObjectStore,
+        *,
+        config: Callable[[], BrokerConfig],
+        remote_log_of: Callable[[Partition], RemoteLog],
+        chunk_bytes: int = CHUNK_BYTES,
+    ) -> None:
+        """`remote_log_of` returns what the metadata says. Segments are read in chunks of `chunk_bytes`."""
+        self._log_of = remote_log_of
+        self._objects = SegmentObjectReader(
+            store,
+            at_once_max=lambda: config().remote_log_reader_threads,
+            index_bytes_max=lambda: config().remote_log_index_file_cache_total_size_bytes,
+            chunk_bytes=chunk_bytes,
+        )
+        # The last damaged or missing remote segment, so that it is logged once.
+        self._problem = ""
+
+    async def close(self) -> None:
+        await self._objects.close()
+
+    def covers(self, partition: Partition, offset: int) -> bool:
+        """Whether the record at `offset` must be read from object storage: this disk does not have it any more."""
+        return offset < partition.log.log_start_offset and self._log_of(partition).find(offset) is not None
+
+    def end_offset(self, partition: Partition) -> int:
+        """The end of the partition's remote log: everything below it was uploaded. 0 if nothing was."""
+        return self._log_of(partition).end_offset
+
+    def leader_epochs(self, partition: Partition) -> LeaderEpochs:
+        """The leader epochs of the whole partition. The log on this disk has only those of its own records."""
+        local = partition.log.leader_epochs
+        start_offset = partition.log.log_start_offset
+        epochs = LeaderEpochs()
+        for segment in _readable(self._log_of(partition)):
+            for epoch, first_offset in segment.epochs:
+                if first_offset < start_offset:
+                    epochs.assign(epoch, first_offset)
+        if not epochs.entries:
+            return local
+        for epoch, first_offset in local.entries:
+            epochs.assign(epoch, first_offset)
+        return epochs
+
+    # --- records -------------------------------------------------------------------------------------------------
+
+    async def read(
+        self, partition: Partition, offset: int, *, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
+    ) -> RemoteRead:
+        """Read whole batches of one segment, starting with the one that contains `offset`.
+
+        If no remote segment has a batch there, the log on this disk continues. Offsets may have gaps."""
+        end_offset = partition.end_offset(isolation)
+        with self._errors_for_clients(partition, offset):
+            log = self._log_of(partition)
+            segment = log.find(offset)
+            while segment is not None:
+                copy = self._segment_objects(partition, segment)
+                records, next_offset = await self._objects.read(
+                    copy,
+                    offset,
+                    max_bytes,
+                    min(end_offset, segment.end_offset),
+                    at_least_one_batch=at_least_one_batch,
+                )
+                following = log.find(segment.end_offset)
+                if records or next_offset == offset:
+                    if following is not None and next_offset == segment.end_offset:
+                        self._objects.prefetch(self._segment_objects(partition, following))
+                    read = RemoteRead(records, next_offset)
+                    if records and isolation is IsolationLevel.READ_COMMITTED:
+                        read.aborted = await self._aborted_transactions(partition, log, offset, next_offset)
+                    return read
+                # The segment ends with a gap. The disk had what follows when the read began, but that may have changed.
+                offset, log = next_offset, self._log_of(partition)
+                segment = log.find(offset)
+        local = partition.log.read(
+            offset, max_bytes=max_bytes, max_offset=end_offset, at_least_one_batch=at_least_one_batch
+        )
+        read = RemoteRead(local.records, local.end_offset)
+        if local.records and isolation is IsolationLevel.READ_COMMITTED:
+            read.aborted = partition.log.aborted_transactions(offset, local.end_offset)
+        return read
+
+    async def _aborted_transactions(
+        self, partition: Partition, log: RemoteLog, start_offset: int, end_offset: int
+    ) -> list[AbortedTransaction]:
+        """Returns the aborted transactions with records in [start_offset, end_offset), by their first offset.
+
+        A transaction is in the index of the segment that has its marker, which may come much later."""
+        found: list[AbortedTransaction] = []
+        while segment := log.find(start_offset) or self._log_of(partition).find(start_offset):
+            indexes = await self._objects.indexes(self._segment_objects(partition, segment))
+            first = max(start_offset, segment.start_offset)
+            found += [
+                entry
+                for entry in indexes.aborted
+                if first <= entry.last_offset < segment.end_offset and entry.first_offset < end_offset
+            ]
+            following = log.find(segment.end_offset)
+            next_leader_epoch = partition.leader_epoch if following is None else following.leader_epoch
+            # After an unclean election, a remote segment may end before the marker that its index knows.
+            is_complete = next_leader_epoch == segment.leader_epoch
+            if is_complete and (indexes.open_since is None or indexes.open_since >= end_offset):
+                break
+            start_offset = segment.end_offset
+        else:
+            if start_offset < partition.log.log_start_offset:
+                raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {start_offset} has just expired")
+            found += partition.log.aborted_transactions(start_offset, end_offset)
+        return sorted(found, key=lambda entry: entry.first_offset)
+
+    # --- timestamps ----------------------------------------------------------------------------------------------
+
+    async def offset_for_timestamp(self, partition: Partition, timestamp: int) -> TimestampOffset | None:
+        """Returns the first remote record whose timestamp is at least `timestamp`."""
+        log = self._log_of(partition)
+        with self._errors_for_clients(partition, log.start_offset or 0):
+            for segment in _readable(log):
+                if segment.max_timestamp >= timestamp:
+                    start_offset = max(segment.start_offset, log.log_start_offset)
+                    found = await self._first_at_or_after(
+                        self._segment_objects(partition, segment), timestamp, start_offset
+                    )
+                    if found is not None:
+                        return found
+        return None
+
+    async def offset_of_max_timestamp(self, partition: Partition) -> TimestampOffset | None:
+        """Returns the first remote record with the largest timestamp."""
+        for newest in sorted({segment.max_timestamp for segment in _readable(self._log_of(partition))}, reverse=True):
+            # After an unclean election, a remote segment may end before its newest record.
+            found = None if newest < 0 else await self.offset_for_timestamp(partition, newest)
+            if found is not None:
+                return found
+        return None
+
+    async def _first_at_or_after(
+        self, copy: SegmentObjects, timestamp: int, start_offset: int
+    ) -> TimestampOffset | None:
+        older_until = (await self._objects.indexes(copy)).offset_before(timestamp)
+        position = await self._objects.position_of(copy, max(older_until, start_offset))
+        while position < copy.segment.size_bytes:
+            header, batch = await self._objects.batch_at(copy, position)
+            if header.base_offset >= copy.segment.end_offset:
+                return None
+            if header.max_timestamp >= timestamp and header.record_count:
+                for record in read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX):
+                    if record.timestamp >= timestamp and record.offset >= start_offset:
+                        return TimestampOffset(record.offset, record.timestamp, header.partition_leader_epoch)
+            position += header.size_bytes
+        return None
+
+    # --- replicas ------------------------------------------------------------------------------------------------
+
+    async def earlier_records(self, partition: Partition, offset: int) -> EarlierRecords | None:
+        """What a new replica must know of the records before `offset`, where the leader's disk begins.
+
+        It describes the records up to the end of a remote segment, which may be a little later. Returns None if the
+        records have expired."""
+        log = self._log_of(partition)
+        if log.end_offset < offset:
+            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "the metadata of this node does not have the last copies")
+        segment = log.find(offset - 1)
+        if segment is None:
+            return None
+        with self._errors_for_clients(partition, offset - 1):
+            return await RemoteHistory(log, self._objects, partial(self._segment_objects, partition)).up_to(segment)
+
+    # --- errors --------------------------------------------------------------------------------------------------
+
+    def _segment_objects(self, partition: Partition, segment: RemoteSegment) -> SegmentObjects:
+        return SegmentObjects.of(partition.topic_id, partition.index, segment)
+
+    @contextmanager
+    def _errors_for_clients(self, partition: Partition, offset: int) -> Iterator[None]:
+        try:
+            yield
+        except (ObjectStoreError, CorruptionError) as error:
+            if isinstance(error, ObjectMissing) and self._log_of(partition).find(offset) is None:
+                raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {offset} has just expired") from error
+            problem = f"{partition}: the copy of offset {offset} in the object store cannot be read: {error}"
+            is_damaged = isinstance(error, (ObjectMissing, CorruptionError))
+            if is_damaged and problem != self._problem:  # `SegmentObjectReader` reports an outage of the store
+                self._problem = problem
+                logger.error("%s", problem)
+            code = ErrorCode.CORRUPT_MESSAGE if isinstance(error, CorruptionError) else ErrorCode.KAFKA_STORAGE_ERROR
+            raise KafkaError(code, problem) from error
+
+
+def _readable(log: RemoteLog) -> tuple[RemoteSegment, ...]:
+    if log.start_offset is None:
+        return ()
+    return tuple(segment for segment in log.segments if segment.end_offset > log.log_start_offset)
+
+
+# What a replica must know of the remote records before its own: leader epochs and producers.
+#
+# A remote segment has them as of its end. After an unclean election, the controller shortens the remote segment that
+# has records of the former leader, but the objects stay as they are. Their producers are then those of the old end: a
+# replica would take new batches for repeated ones, and miss open transactions. So they are computed from the records
+# that count.
+
+
+class RemoteHistory:
+    """Restores leader epochs and producers from the remote segments of one partition."""
+
+    def __init__(
+        self, log: RemoteLog, objects: SegmentObjectReader, objects_of: Callable[[RemoteSegment], SegmentObjects]
+    ) -> None:
+        self._log = log
+        self._objects = objects
+        self._objects_of = objects_of
+
+    async def up_to(self, segment: RemoteSegment) -> EarlierRecords:
+        """Returns the state at the end of `segment`. Raises ObjectStoreError and CorruptionError."""
+        copy = self._objects_of(segment)
+        indexes = await self._objects.read_indexes(copy)
+        epochs = LeaderEpochs.decode(indexes.leader_epochs, copy.indexes_path)
+        epochs.truncate_from_end(segment.end_offset)
+        if await self._objects.position_of(copy, segment.end_offset) < segment.size_bytes:
+            producers = await self._replay(copy)
+        elif indexes.producer_snapshot:
+            producers = await in_worker(ProducerStates.decode, indexes.producer_snapshot, copy.indexes_path)
+        else:
+            producers = ProducerStates()
+        return EarlierRecords(segment.end_offset, epochs, producers)
+
+    async def _replay(self, copy: SegmentObjects) -> ProducerStates:
+        segment = copy.segment
+        previous = self._log.find(segment.start_offset - 1)
+        if previous is None:
+            # The records before this segment have expired, and their producers are forgotten.
+            producers, offset = ProducerStates(), segment.base_offset
+        else:
+            producers, offset = (await self.up_to(previous)).producers, segment.start_offset
+        while offset < segment.end_offset:
+            records, offset = await self._objects.read(
+                copy, offset, CHUNK_BYTES, segment.end_offset, at_least_one_batch=True
+            )
+            if not records:
+                break
+            await in_worker(replay_batches, producers, records)
+        return producers

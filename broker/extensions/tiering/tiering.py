@@ -1,0 +1,229 @@
+"""Tiered storage of one broker: maintains the remote logs of the partitions that it leads, and reads remote segments.
+
+A periodic check starts a task for each partition that needs work. Object storage may be slow or down, so partitions do
+not wait for each other. The number of tasks that work at the same time is limited.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from itertools import islice
+from random import Random
+
+from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.extensions.tiering.copier import Copier, is_copied
+from millstream.broker.extensions.tiering.loading_cache import LoadLimit
+from millstream.broker.extensions.tiering.maintenance import DeletedTopics, RemoteLogMaintenance, shared_end_offset
+from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
+from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
+from millstream.broker.extensions.tiering.remote_reader import RemoteReader
+from millstream.broker.metadata import (
+    EMPTY_REMOTE_LOG,
+    METADATA_VERSION,
+    TIERED_STORAGE_MIN_LEVEL,
+    MetadataDelta,
+    MetadataImage,
+    MetadataPublisher,
+    RemoteChange,
+    RemoteLog,
+    finalized,
+)
+from millstream.broker.partition import Partition, PartitionTable
+from millstream.broker.platform.clock import ExpiryClock
+from millstream.protocol.errors import KafkaError
+from millstream.wal import StorageError
+
+logger = logging.getLogger(__name__)
+
+# Partitions checked before the event loop serves requests again.
+PARTITIONS_PER_STEP = 50
+# How many remote segments are looked for at the start. One that exists is enough.
+REMOTE_SEGMENTS_SOUGHT = 3
+REMOTE_SEGMENTS_ARE_MISSING = "copies are missing"
+
+
+class Tiering:
+    def __init__(
+        self,
+        store: ObjectStore,
+        requests: RemoteLogRequests,
+        *,
+        node_id: int,
+        config: Callable[[], BrokerConfig],
+        clock: ExpiryClock,
+        rng: Random,
+        publisher: MetadataPublisher,
+        partitions: PartitionTable,
+    ) -> None:
+        self._store = store
+        self._requests = requests
+        self._config = config
+        self._clock = clock
+        self._publisher = publisher
+        self._partitions = partitions
+        self._copier = Copier(store, requests, config=config, clock=clock, rng=rng)
+        self.counts = self._copier.counts
+        self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of)
+        self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
+        self._deleted_topics = DeletedTopics(store, requests, node_id=node_id, publisher=publisher)
+        # The partitions that this broker leads, and their running tasks.
+        self._led: dict[Partition, RemoteLogMaintenance] = {}
+        self._tasks: dict[Partition, asyncio.Task[None]] = {}
+        # The last problem, so that an outage of the store is logged once.
+        self._problem = ""
+        # Whether the store has the remote segments that the metadata names. If not, its folder may not be mounted.
+        self._has_remote_segments = False
+        partitions.on_role(self._role_changed)
+        publisher.subscribe(self._metadata_updated)
+
+    def start(self, background: BackgroundTasks) -> None:
+        background.every(self._config().remote_log_manager_task_interval_ms / 1000, "tiered storage", self.check)
+        # A topic may have many objects. The uploads of other topics must not wait until these are deleted.
+        background.every(
+            self._config().remote_log_manager_task_interval_ms / 1000, "deleted topics", self._deleted_topics.remove
+        )
+
+    async def stop(self) -> None:
+        """Interrupt all uploads. The next leaders delete what is left of them."""
+        tasks = list(self._tasks.values())
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        await self.reader.close()
+
+    # --- partitions --------------------------------------------------------------------------------------------
+
+    def remote_log_of(self, partition: Partition) -> RemoteLog:
+        return self._publisher.image.remote_logs.get((partition.topic_id, partition.index), EMPTY_REMOTE_LOG)
+
+    def remote_end_offset(self, partition: Partition) -> int | None:
+        """Retention may delete local segments up to this offset. None if the partition is not tiered."""
+        if not is_copied(partition):
+            return None
+        if not self._has_remote_segments:
+            return 0
+        log = partition.log
+        return shared_end_offset(
+            self.remote_log_of(partition),
+            log.leader_epochs,
+            log_start_offset=log.log_start_offset,
+            log_end_offset=log.log_end_offset,
+        )
+
+    async def delete_records_before(self, partition: Partition, offset: int) -> bool:
+        """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
+
+        The metadata has the new start of the log. A later leader therefore knows it, whatever its own log has. It also
+        applies to the first remote segment, which may not be in the metadata yet. Raises KafkaError."""
+        level = finalized(self._publisher.image)[METADATA_VERSION]
+        may_have_remote_segments = is_copied(partition) and level >= TIERED_STORAGE_MIN_LEVEL
+        if self.remote_log_of(partition) is EMPTY_REMOTE_LOG and not may_have_remote_segments:
+            return False
+        await self._requests.send(Leadership(partition, partition.leader_epoch), RemoteChange.MOVE_START, offset=offset)
+        return True
+
+    def _role_changed(self, partition: Partition) -> None:
+        self._led.pop(partition, None)
+        self._apply(partition, self.remote_log_of(partition))
+
+    def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
+        for (topic_id, index), remote_log in delta.changed_remote_logs.items():
+            partition = self._partitions.find_by_id(topic_id, index)
+            if partition is not None:
+                self._apply(partition, remote_log)
+
+    def _apply(self, partition: Partition, remote_log: RemoteLog) -> None:
+        partition.remote_range_changed(remote_log.start_offset, remote_log.end_offset)
+        partition.delete_below(remote_log.log_start_offset)
+
+    # --- work --------------------------------------------------------------------------------------------------
+
+    async def check(self) -> None:
+        """Start the work that is due."""
+        if not self._has_remote_segments:
+            self._has_remote_segments = await self._find_remote_segments()
+        for count, partition in enumerate(list(self._partitions)):
+            remote_log = self.remote_log_of(partition)
+            if remote_log is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
+                # A follower that was behind may have reached the start of the log now.
+                partition.delete_below(remote_log.log_start_offset)
+                if self._has_remote_segments and partition.is_leader and partition not in self._tasks:
+                    self._begin(partition)
+            if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
+                await asyncio.sleep(0)
+
+    async def _find_remote_segments(self) -> bool:
+        image = self._publisher.image
+        newest = (
+            object_key(topic_id, index, remote_log.segments[-1], LOG)
+            for (topic_id, index), remote_log in image.remote_logs.items()
+            if remote_log.segments and topic_id in image.topics_by_id
+        )
+        sought = list(islice(newest, REMOTE_SEGMENTS_SOUGHT))
+        try:
+            for key in sought:
+                if await self._store.head(key) is not None:
+                    return True
+        except ObjectStoreError as error:
+            if not self._problem:
+                self._problem = type(error).__name__
+                logger.error(
+                    "no segment is copied, or deleted from this disk, until the object store responds: %s", error
+                )
+            return False
+        if sought and self._problem != REMOTE_SEGMENTS_ARE_MISSING:
+            self._problem = REMOTE_SEGMENTS_ARE_MISSING
+            logger.error(
+                "the object store has none of the copies that the cluster made, for example %s. So no segment is "
+                "copied, or deleted from this disk. Check rsm.config.url, and whether the folder is mounted. If the "
+                "copies are lost for good, delete their records with kafka-delete-records",
+                sought[0],
+            )
+        return not sought
+
+    def _begin(self, partition: Partition) -> None:
+        led = self._led.get(partition)
+        if led is None or not led.leadership.is_current:
+            led = self._led[partition] = RemoteLogMaintenance(
+                Leadership(partition, partition.leader_epoch),
+                store=self._store,
+                requests=self._requests,
+                copier=self._copier,
+                remote_log=lambda: self.remote_log_of(partition),
+                clock=self._clock,
+                check_interval_ms=self._config().remote_log_manager_task_interval_ms,
+            )
+        if led.next_step() is None:
+            return
+        task = asyncio.get_running_loop().create_task(self._work(led), name=f"copy-{partition}")
+        self._tasks[partition] = task
+        task.add_done_callback(lambda _: self._tasks.pop(partition, None))
+
+    async def _work(self, led: RemoteLogMaintenance) -> None:
+        """Run all steps that are due. After an error, the next check continues."""
+        try:
+            while True:
+                async with self._limit:
+                    step = led.next_step()
+                    if step is None:
+                        break
+                    await step()
+        except (KafkaError, ObjectStoreError, StorageError) as error:
+            # During an outage, the messages of the store differ in names and durations.
+            problem = type(error).__name__ if isinstance(error, ObjectStoreError) else str(error)
+            if led.leadership.is_current and problem != self._problem:
+                self._problem = problem
+                logger.error(
+                    "%s: its copies in the object store are not up to date; trying again: %s",
+                    led.leadership.partition,
+                    error,
+                )
+        except Exception:
+            logger.exception("the copies of %s are not maintained until the next check", led.leadership.partition)
+        else:
+            if self._problem:
+                self._problem = ""
+                logger.warning("the object store accepts changes again")

@@ -1,0 +1,56 @@
+"""Fault rules in a directory that several nodes share."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from millstream.broker.extensions.faults.rules import FaultRule, FaultRules, InvalidRule, make_rule, parse_rule
+
+DISCONNECT = {"action": "disconnect", "api": "Fetch"}
+
+
+def every(rule: FaultRule) -> bool:
+    return True
+
+
+def test_requests_are_counted_across_nodes(tmp_path: Path) -> None:
+    nodes = [FaultRules(tmp_path), FaultRules(tmp_path)]
+    rule = make_rule({**DISCONNECT, "skip": 1, "times": 2})
+    rule_id = nodes[0].add(rule)
+
+    taken = [nodes[number % 2].take(every) for number in range(5)]
+
+    assert taken == [None, (rule_id, rule), (rule_id, rule), None, None]
+    assert nodes[1].applied(rule_id, rule) == 2
+
+
+def test_first_matching_rule_applies_until_it_is_removed(tmp_path: Path) -> None:
+    rules = FaultRules(tmp_path)
+    first, second = (rules.add(make_rule({**DISCONNECT, "topic": topic})) for topic in ("a", "b"))
+    assert list(rules.read()) == [first, second]
+
+    assert rules.take(every) == (first, make_rule({**DISCONNECT, "topic": "a"}))
+    assert rules.take(lambda rule: rule.topic == "b") == (second, make_rule({**DISCONNECT, "topic": "b"}))
+    assert rules.remove(first)
+    assert not rules.remove(first)
+    rules.clear()
+    assert not rules.exist()
+
+
+@pytest.mark.parametrize(
+    ("rule", "reason"),
+    [
+        (b'{"action": "error"', "truncated"),
+        (b'{"action": "explode", "api": "Fetch"}', "Invalid enum value 'explode'"),
+        (b'{"action": "silence", "api": "Fetch", "tpic": "a"}', "unknown field `tpic`"),
+        (b'{"action": "silence", "api": "Fech"}', "Fech is not a Kafka API"),
+        (b'{"action": "error", "api": "Fetch", "error": "NOPE"}', "NOPE is not a Kafka error"),
+        (b'{"action": "delay", "api": "Fetch"}', "a delay needs seconds"),
+        (b'{"action": "silence", "api": "Fetch", "times": 0}', "times must be at least 1"),
+    ],
+)
+def test_invalid_rule_is_refused_with_the_reason(rule: bytes, reason: str) -> None:
+    with pytest.raises(InvalidRule, match=reason):
+        parse_rule(rule)

@@ -1,0 +1,83 @@
+"""Batches that an outgoing mirror writes to its target."""
+
+from __future__ import annotations
+
+import pytest
+
+from millstream.broker.extensions.mirrors.outgoing_records import CopiedBatch, Run, committed_batches
+from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
+from millstream.protocol.records import (
+    Compression,
+    ControlType,
+    Record,
+    build_batch,
+    end_transaction_marker,
+    read_batch_header,
+    read_records,
+    verify_crc,
+)
+
+LIMIT = 1 << 30
+ABORTED = end_transaction_marker(
+    ControlType.ABORT, producer_id=5, producer_epoch=0, coordinator_epoch=0, timestamp_ms=0, base_offset=6
+)
+
+
+def batch(first: int, count: int, *, size: int = 10, **arguments: object) -> bytes:
+    records = [Record(first + index, 1000 + index, b"key", bytes(size), [("h", None)]) for index in range(count)]
+    return build_batch(records, base_offset=first, **arguments)  # type: ignore[arg-type]
+
+
+def written(copied: CopiedBatch) -> list[Record]:
+    data, count = copied.encode(7, 1, 100)
+    header = read_batch_header(data)
+    verify_crc(data, 0, header)
+    assert (header.producer_id, header.producer_epoch, header.base_sequence) == (7, 1, 100)
+    assert header.is_transactional
+    assert header.record_count == header.last_offset_delta + 1 == count
+    return read_records(data, 0, header, decompressed_bytes_max=LIMIT)
+
+
+@pytest.mark.parametrize("compression", list(Compression))
+def test_large_batch_keeps_its_compressed_records(compression: Compression) -> None:
+    data = batch(50, 20, size=50_000, compression=Compression.NONE)
+    stored = batch(50, 20, size=50_000, compression=compression)
+    found = committed_batches(PartitionData(records=stored), 50)
+
+    copied = found.batches
+    assert found.next_offset == 70
+    assert [record.value for one in copied for record in written(one)] == [
+        record.value for record in read_records(data, 0, read_batch_header(data), decompressed_bytes_max=LIMIT)
+    ]
+    assert [run for one in copied for run in one.runs(5)] == [Run(50, 5, 20)]
+    if compression is Compression.NONE:
+        assert copied[0].encode(7, 1, 0)[0][61:] == stored[61:]
+
+
+def test_small_batches_are_joined_without_markers_and_aborted_records() -> None:
+    stored = b"".join(
+        [
+            batch(0, 2),
+            batch(2, 3, producer_id=5, producer_epoch=0, base_sequence=0, transactional=True),
+            batch(5, 1),
+            ABORTED,
+            batch(7, 2),
+        ]
+    )
+    aborted = [AbortedTransaction(producer_id=5, first_offset=2)]
+    found = committed_batches(PartitionData(records=stored, aborted_transactions=aborted), 1)
+
+    [copied] = found.batches
+    assert found.next_offset == 9
+    assert len(written(copied)) == 4
+    assert list(copied.runs(10)) == [Run(1, 10, 1), Run(5, 11, 1), Run(7, 12, 2)]
+
+
+def test_time_of_the_log_is_kept() -> None:
+    stored = batch(0, 500, size=100, log_append_time_ms=99_999)
+    [copied] = committed_batches(PartitionData(records=stored), 0).batches
+    assert {record.timestamp for record in written(copied)} == {99_999}
+
+
+def test_incomplete_batch_is_read_again() -> None:
+    assert committed_batches(PartitionData(records=batch(0, 3) + batch(3, 3)[:-1]), 0).next_offset == 3

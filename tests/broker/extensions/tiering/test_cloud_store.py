@@ -1,0 +1,113 @@
+"""The object store on obstore, in memory, and the one in a folder."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import certifi
+import pytest
+
+from millstream.broker.config import ConfigError
+from millstream.broker.extensions.tiering.cloud_options import CLIENT_OPTIONS, UPLOAD_PART_BYTES
+from millstream.broker.extensions.tiering.cloud_store import CloudStore, open_object_store
+from millstream.broker.extensions.tiering.object_store import ObjectMissing, ObjectStore, ObjectStoreError, get_object
+
+
+async def parts_of(*parts: bytes) -> AsyncIterator[bytes]:
+    for part in parts:
+        yield part
+
+
+@pytest.mark.parametrize("kind", ["memory", "folder"])
+def test_objects_are_written_listed_read_and_deleted(kind: str, tmp_path: Path) -> None:
+    async def use(store: ObjectStore) -> None:
+        large = bytes(UPLOAD_PART_BYTES)
+        await store.put("t/0/large.log", parts_of(b"begins", large, b"ends"))
+        await store.put("t/1/empty.log", parts_of())
+        assert sorted(await store.list("t")) == ["t/0/large.log", "t/1/empty.log"]
+        assert (await store.list("t/0"), await store.list("other")) == (["t/0/large.log"], [])
+        size = len(large) + 10
+        assert (await store.head("t/0/large.log"), await store.head("t/0/missing")) == (size, None)
+        assert await store.get_range("t/0/large.log", size - 5, size) == b"\0ends"
+        assert await get_object(store, "t/1/empty.log") == b""
+        await store.delete(["t/0/large.log", "t/0/missing"])
+        with pytest.raises(ObjectMissing):
+            await store.get_range("t/0/large.log", 0, 1)
+
+    asyncio.run(use(open_object_store("memory:///" if kind == "memory" else f"file://{tmp_path}/new", {})))
+
+
+def test_error_while_an_object_is_written_leaves_no_object() -> None:
+    async def fail() -> AsyncIterator[bytes]:
+        yield b"begins"
+        raise OSError("the disk failed")
+
+    async def use(store: CloudStore) -> None:
+        with pytest.raises(ObjectStoreError, match="the disk failed"):
+            await store.put("t/0/a.log", fail())
+        assert await store.list("t") == []
+
+    asyncio.run(use(CloudStore("memory:///", {})))
+
+
+S3 = {"region": "r"}
+
+
+@pytest.mark.parametrize(
+    ("url", "options", "reason"),
+    [
+        ("ftp://host/folder", {}, "ftp://host/folder"),
+        ("s3://bucket", {"acces_key": "a"}, r"rsm\.config\.acces_key: .*'acces_key' is not valid"),
+        ("s3://bucket", S3 | {"timeout": "30"}, r"rsm\.config\.timeout: .*\"30\" as Duration"),
+        ("s3://bucket", S3 | {"http1_only": "maybe"}, r"rsm\.config\.http1_only: .*\"maybe\" as boolean"),
+        ("s3://bucket", S3 | {"default_headers": "a: b"}, r"rsm\.config\.default_headers"),
+        ("s3://bucket", S3 | {"aws_timeout": "3s"}, r"rsm\.config\.aws_timeout"),
+        ("s3://bucket", {"endpoint": "minio:9000"}, r"rsm\.config\.endpoint=minio:9000 must begin with http"),
+        ("http://minio:9000/bucket", {}, r"must name a bucket, such as s3://BUCKET/FOLDER"),
+        ("https://minio/bucket", S3, r"must name a bucket, such as s3://BUCKET/FOLDER"),
+        ("az://container/folder", {}, "Account must be specified"),
+        ("gs://bucket", {"service_account": "/missing.json"}, r"rsm\.config\.service_account: .*/missing.json"),
+    ],
+)
+def test_wrong_settings_are_refused_with_their_name(url: str, options: dict[str, str], reason: str) -> None:
+    with pytest.raises(ConfigError, match=reason):
+        CloudStore(url, options)
+
+
+def test_every_option_of_the_http_client_is_accepted_for_every_provider() -> None:
+    """The library ends the process if it gets one of them as an option of the provider."""
+    values = {"timeout": "3s", "interval": "3s", "host": "4", "certificate": certifi.contents()}
+    for url, options in [("s3://bucket", S3), ("gs://bucket", {}), ("az://container", {"account_name": "a"})]:
+        CloudStore(url, options | {name: values.get(name.rpartition("_")[2], "true") for name in CLIENT_OPTIONS})
+
+
+def test_upload_that_got_no_answer_in_time_is_repeated() -> None:
+    """A server that takes no answer for the first request, and answers the next ones."""
+
+    async def use() -> None:
+        connections: list[asyncio.StreamWriter] = []
+
+        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            connections.append(writer)
+            if len(connections) == 1:
+                return
+            await reader.readuntil(b"\r\n\r\n")
+            await reader.readexactly(len(CONTENT))
+            writer.write(b"HTTP/1.1 200 OK\r\netag: a\r\ncontent-length: 0\r\n\r\n")
+
+        server = await asyncio.start_server(serve, "127.0.0.1", 0)
+        port = server.sockets[0].getsockname()[1]
+        keys = {"access_key_id": "a", "secret_access_key": "a"}
+        store = CloudStore("s3://bucket", S3 | keys | {"endpoint": f"http://127.0.0.1:{port}", "timeout": "200ms"})
+        await store.put("t/0/a.log", parts_of(CONTENT))
+        assert len(connections) == 2
+        for writer in connections:
+            writer.close()
+        server.close()
+
+    asyncio.run(use())
+
+
+CONTENT = b"records"
