@@ -13,12 +13,12 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 from support.toolchains.connect_worker import connect_worker
 
-from millstream.broker.extensions.admin.console.connect_clusters import (
+from millstream.broker.extensions.console.connect.connect_clusters import (
     NAME_CHARACTERS_MAX,
     ConnectClusters,
     ConnectorView,
 )
-from millstream.broker.extensions.admin.console.connector_settings import settings_text
+from millstream.broker.extensions.console.connect.connector_settings import settings_text
 from millstream.broker.network.http import HttpError
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]

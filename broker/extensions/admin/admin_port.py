@@ -34,9 +34,9 @@ from millstream.broker.network.http_server import HttpServer, cannot_listen
 if TYPE_CHECKING:
     import ssl
 
-    from millstream.broker.extensions.admin.console.console import Console
     from millstream.broker.extensions.admin.metrics import MetricsPage
     from millstream.broker.extensions.admin.other_processes import OtherProcesses
+    from millstream.broker.extensions.console.console import Console
 
 logger = logging.getLogger(__name__)
 
@@ -147,8 +147,8 @@ class AdminPort:
             raise HttpError(HTTPStatus.FORBIDDEN, "another site sent this request")
         # Imported for the first visit, so that a node without visitors does not load it. In a thread, because it takes
         # longer than clients should wait.
-        await asyncio.to_thread(import_module, "millstream.broker.extensions.admin.console.console")
-        from millstream.broker.extensions.admin.console.console import Console
+        await asyncio.to_thread(import_module, "millstream.broker.extensions.console.console")
+        from millstream.broker.extensions.console.console import Console
 
         if self._console is None:
             if not self._services.state.serves_clients:

@@ -13,7 +13,7 @@ from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
-from millstream.broker.extensions.admin.console.share_offsets import alter_request
+from millstream.broker.extensions.console.groups.share_offsets import alter_request
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.share_groups import AlterShareGroupOffsetsResponse
 

@@ -1,0 +1,157 @@
+"""Users and quotas: what the page about access shows, and its changes. permissions.py has the ACLs."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from http import HTTPStatus
+
+from millstream.broker.extensions.console.access.permissions import AclView, all_acls, required
+from millstream.broker.extensions.console.topics.topic_actions import require_name
+from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import (
+    ITERATIONS_MIN,
+    SALT_BYTES,
+    SCRAM_MECHANISMS,
+    QuotaKey,
+    salt_password,
+)
+from millstream.protocol.messages.quotas import (
+    AlterClientQuotasRequest,
+    AlterClientQuotasRequestEntryData,
+    DescribeClientQuotasRequest,
+    EntityData,
+    OpData,
+)
+from millstream.protocol.messages.scram import (
+    AlterUserScramCredentialsRequest,
+    DescribeUserScramCredentialsRequest,
+    ScramCredentialDeletion,
+    ScramCredentialUpsertion,
+)
+
+ENTITY_TYPES = ("user", "client-id", "ip")
+
+Form = Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class UserView:
+    name: str
+    mechanisms: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class QuotaView:
+    """One quota and its value. `entity` has the names that it applies to, by type. None stands for the default."""
+
+    entity: dict[str, str | None]
+    quota: str
+    value: float
+
+
+@dataclass(slots=True)
+class AccessView:
+    """The users, ACLs and quotas on the access page.
+
+    `hidden` names the lists that the visitor may not see, and `notes` say why. `has_authorizer`: whether the cluster
+    checks ACLs."""
+
+    has_authorizer: bool
+    users: list[UserView] = field(default_factory=list)
+    acls: list[AclView] = field(default_factory=list)
+    quotas: list[QuotaView] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    hidden: list[str] = field(default_factory=list)
+
+
+async def access_view(visitor: Visitor) -> AccessView:
+    view = AccessView(visitor.services.authorizer is not None)
+    names = {number: name for name, number in SCRAM_MECHANISMS.items()}
+    for name, load in (("users", _users), ("acls", _acls), ("quotas", _quotas)):
+        try:
+            await load(visitor, view, names)
+        except HttpError as error:
+            view.hidden.append(name)
+            if f"{error}." not in view.notes:
+                view.notes.append(f"{error}.")
+    return view
+
+
+async def _users(visitor: Visitor, view: AccessView, mechanisms: Mapping[int, str]) -> None:
+    response = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
+    view.users = [
+        UserView(user.user, [mechanisms.get(info.mechanism, str(info.mechanism)) for info in user.credential_infos])
+        for user in sorted(response.results, key=lambda user: user.user)
+    ]
+
+
+async def _acls(visitor: Visitor, view: AccessView, _: object) -> None:
+    view.acls = await all_acls(visitor) if view.has_authorizer else []
+
+
+async def _quotas(visitor: Visitor, view: AccessView, _: object) -> None:
+    response = await visitor.call(DescribeClientQuotasRequest())
+    view.quotas = [
+        QuotaView({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
+        for entry in response.entries or []
+        for value in entry.values
+    ]
+
+
+async def change_user(visitor: Visitor, form: Form) -> None:
+    """Set the password of a user, who may be new."""
+    name, password = required(form, "name"), required(form, "password")
+    credentials = []
+    for mechanism, number in SCRAM_MECHANISMS.items():
+        salt = secrets.token_bytes(SALT_BYTES)
+        salted = await asyncio.to_thread(salt_password, mechanism, password, salt, ITERATIONS_MIN)
+        credentials.append(
+            ScramCredentialUpsertion(
+                name=name, mechanism=number, iterations=ITERATIONS_MIN, salt=salt, salted_password=salted
+            )
+        )
+    response = await visitor.call(AlterUserScramCredentialsRequest(upsertions=credentials))
+    for result in response.results:
+        check(result)
+
+
+async def delete_user(visitor: Visitor, form: Form) -> None:
+    name = required(form, "name")
+    if "confirm" in form:  # the page has this field, and scripts need not send it
+        require_name(form, name)
+    described = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
+    deletions = [
+        ScramCredentialDeletion(name=name, mechanism=info.mechanism)
+        for user in described.results
+        if user.user == name
+        for info in user.credential_infos
+    ]
+    if not deletions:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no user {name}")
+    response = await visitor.call(AlterUserScramCredentialsRequest(deletions=deletions))
+    for result in response.results:
+        check(result)
+
+
+async def change_quota(visitor: Visitor, form: Form) -> None:
+    """Set or remove a quota. The fields `user`, `client-id` and `ip` name the entity, `*` the default of a type."""
+    key, text = required(form, "quota").strip(), form.get("value", "").strip()
+    try:
+        value = float(text or 0)
+    except ValueError:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "value must be a number, or empty to remove the quota") from None
+    names = {**form, "ip": form.get("ip", "").strip()}
+    entity = [
+        EntityData(entity_type=kind, entity_name=None if names[kind].strip() == "*" else names[kind])
+        for kind in ENTITY_TYPES
+        if names.get(kind, "").strip()
+    ]
+    change = AlterClientQuotasRequestEntryData(entity=entity, ops=[OpData(key=key, value=value, remove=not text)])
+    check((await visitor.call(AlterClientQuotasRequest(entries=[change]))).entries[0])
+
+
+QUOTAS = [key.value for key in QuotaKey]

@@ -1,0 +1,222 @@
+"""Users, ACLs and quotas as HTML."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import asdict
+from enum import IntEnum
+from typing import TypeVar
+
+from millstream.broker.extensions.console.access.access import (
+    QUOTAS,
+    AccessView,
+    QuotaView,
+    UserView,
+)
+from millstream.broker.extensions.console.access.permissions import AclDetails, AclView
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import (
+    action,
+    deletion,
+    filter_field,
+    form,
+    hidden_fields,
+    labelled,
+    page,
+    select,
+    table,
+    text_field,
+)
+from millstream.broker.security import AclEffect, Operation, PatternType, Resource, word_of
+
+ROWS_MAX = 200
+
+T = TypeVar("T")
+
+
+def access_page(view: AccessView, text: str, *, can_change: bool) -> Html:
+    """Shows the users and permissions that contain `text`."""
+    wanted = text.lower()
+    users = [user for user in view.users if wanted in user.name.lower()]
+    acls = [acl for acl in view.acls if wanted in f"{acl.sentence} {acl.principal}".lower()]
+    no_entries = "There are no permissions." if not view.acls else "No permission has this text."
+    return page(
+        "Access",
+        element("h1", "Access"),
+        *[element("p", note, class_="problem") for note in view.notes],
+        element("form", filter_field(text, "Filter users and permissions"), class_="bar", role="search", data_live=True)
+        if view.users or view.acls
+        else None,
+        element(
+            "div",
+            _section(
+                "Users",
+                ("User", "Logs in with", ""),
+                users,
+                lambda user: (
+                    _spaced(user.name),
+                    ", ".join(user.mechanisms),
+                    _user_deletion(user) if can_change else None,
+                ),
+                "No user has this text in the name." if view.users else "There are no users with a password.",
+                _user_creation() if can_change else None,
+                is_hidden="users" in view.hidden,
+            ),
+            _section(
+                "Permissions",
+                ("Permission", "Who", "From", "Effect", "Operation", "Resource"),
+                sorted(acls, key=lambda acl: acl.sentence),
+                _acl_row,
+                no_entries if view.has_authorizer else "This cluster has no authorizer: everybody may do everything.",
+                _permission_creation() if can_change and view.has_authorizer else None,
+                _acl_creation() if can_change and view.has_authorizer else None,
+                is_hidden="acls" in view.hidden,
+            ),
+            id="results",
+        ),
+        _section(
+            "Quotas",
+            ("For", "Quota", "#Limit"),
+            view.quotas,
+            lambda quota: (_entity(quota), quota.quota, f"{quota.value:,.10g}"),
+            "There are no quotas.",
+            _quota_change() if can_change else None,
+            is_hidden="quotas" in view.hidden,
+        ),
+        section="access",
+    )
+
+
+def _section(
+    title: str,
+    columns: tuple[str, ...],
+    items: Sequence[T],
+    row: Callable[[T], tuple[object, ...]],
+    empty: str,
+    *forms: Html | None,
+    is_hidden: bool,
+) -> Html:
+    if is_hidden:
+        return element("section", element("h2", title), element("p", "You may not see them.", class_="empty"))
+    content = table(columns, map(row, items[:ROWS_MAX])) if items else element("p", empty, class_="empty")
+    rest = None
+    if len(items) > ROWS_MAX:
+        rest = element("p", f"The first {ROWS_MAX} of {len(items):,}. Filter to see others.", class_="quiet")
+    return element("section", element("h2", title), content, rest, *forms)
+
+
+def _spaced(name: str) -> str:
+    """The name, quoted if it begins or ends with a space. Nobody would see that space otherwise."""
+    return name if name == name.strip() else f'"{name}"'
+
+
+def _user_creation() -> Html:
+    return action(
+        "Add a user, or change a password",
+        "/access/users",
+        labelled("Name", text_field("name", required=True)),
+        labelled(
+            "Password", element("input", type="password", name="password", required=True, autocomplete="new-password")
+        ),
+        button="Save",
+    )
+
+
+def _user_deletion(user: UserView) -> Html:
+    text = f"{user.name} can then no longer log in. The permissions and quotas stay."
+    return deletion("Delete", "/access/users/delete", user.name, element("p", text, class_="quiet"), name=user.name)
+
+
+def _acl_row(acl: AclView) -> tuple[object, ...]:
+    pattern = "*" if acl.pattern == "prefixed" else ""
+    details = address("access", "acl", **_fields(acl))
+    return (
+        element("a", acl.sentence, href=details),
+        acl.principal,
+        acl.host,
+        acl.permission,
+        acl.operation,
+        f"{acl.resource} {acl.name}{pattern}",
+    )
+
+
+def _fields(acl: AclView) -> dict[str, str]:
+    return {name: value for name, value in asdict(acl).items() if name != "sentence"}
+
+
+def _sentence_field(value: str = "") -> Html:
+    field = text_field("sentence", value=value, required=True, size=48, placeholder="alice may read orders*")
+    return labelled("Permission", field)
+
+
+def _permission_creation() -> Html:
+    examples = (
+        "To consume, a user needs two: alice may read orders*, and alice may read group billing. To produce: alice may "
+        "write to orders. Others are: bob may not delete every topic. everybody may see the cluster."
+    )
+    return action(
+        "Add a permission",
+        "/access/permissions",
+        element("p", examples, class_="quiet"),
+        _sentence_field(),
+        button="Add",
+    )
+
+
+def acl_page(view: AclDetails, *, can_change: bool) -> Html:
+    """An entry: what is lost without it, and the forms that change and delete it."""
+    acl = view.acl
+    fields = hidden_fields(_fields(acl))
+    return page(
+        acl.sentence,
+        element("p", element("a", "Access", href="/access"), class_="path"),
+        element("h1", acl.sentence),
+        element("h2", "Without this permission"),
+        element("ul", *[element("li", f"{sentence}.") for sentence in view.changes])
+        if view.changes
+        else element("p", "Nothing changes: the other permissions have the same effect."),
+        form("/access/acls/delete", *fields, button="Delete the permission", is_dangerous=True) if can_change else None,
+        element("h2", "Change it") if can_change else None,
+        form("/access/permissions", *fields, _sentence_field(acl.sentence), button="Change") if can_change else None,
+        section="access",
+    )
+
+
+def _acl_creation() -> Html:
+    def choice(name: str, kind: Iterable[IntEnum], chosen: IntEnum) -> Html:
+        return select(name, [(word_of(each), word_of(each)) for each in kind], word_of(chosen))
+
+    return action(
+        "Add an entry with the fields of Kafka",
+        "/access/acls",
+        labelled("Who", text_field("principal", required=True, placeholder="User:alice")),
+        labelled("From host", text_field("host", placeholder="*")),
+        labelled("Permission", choice("permission", AclEffect, AclEffect.ALLOW)),
+        labelled("Operation", choice("operation", Operation, Operation.READ)),
+        labelled("Resource", choice("resource", Resource, Resource.TOPIC)),
+        labelled("Name", text_field("name", required=True)),
+        labelled("Applies to", choice("pattern", PatternType, PatternType.LITERAL)),
+        button="Add",
+    )
+
+
+def _entity(quota: QuotaView) -> str:
+    return ", ".join(
+        [f"{kind} {'(default)' if name is None else _spaced(name)}" for kind, name in quota.entity.items()]
+    )
+
+
+def _quota_change() -> Html:
+    return action(
+        "Set a quota",
+        "/access/quotas",
+        element(
+            "p", "Name a user, a client id or both, or an IP address. * is the default for all others.", class_="quiet"
+        ),
+        labelled("User", text_field("user")),
+        labelled("Client id", text_field("client-id")),
+        labelled("IP address", text_field("ip")),
+        labelled("Quota", select("quota", [(key, key) for key in QUOTAS], "")),
+        labelled("Limit", text_field("value", inputmode="decimal", placeholder="empty: no limit")),
+        button="Set",
+    )

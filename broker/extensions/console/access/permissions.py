@@ -1,0 +1,204 @@
+"""Access control lists in the console: the entries, what changes without one, and their changes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import IntEnum
+from http import HTTPStatus
+from typing import TypeVar
+
+from millstream.broker.client.acls import EVERYTHING, MATCH, create_request, describe_request, only
+from millstream.broker.config import parse_super_users
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.extensions.console.access.permission_loss import changes_without
+from millstream.broker.extensions.console.access.permission_sentences import (
+    acls_of,
+    require_possible_topic,
+    sentence_of,
+)
+from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import (
+    DESCRIBE_CLUSTER,
+    Acl,
+    AclEffect,
+    AclFilter,
+    AuditLog,
+    Authorizer,
+    Operation,
+    PatternType,
+    Resource,
+    word_of,
+)
+from millstream.protocol.messages.acls import (
+    AclDescription,
+    DeleteAclsRequest,
+    DescribeAclsResource,
+)
+
+READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
+
+Form = Mapping[str, str]
+Number = TypeVar("Number", bound=IntEnum)
+
+
+@dataclass(frozen=True, slots=True)
+class AclView:
+    """One access control entry. The words are those of `millstream acls list`."""
+
+    principal: str
+    host: str
+    permission: str
+    operation: str
+    resource: str
+    pattern: str
+    name: str
+    sentence: str
+
+
+@dataclass(frozen=True, slots=True)
+class AclDetails:
+    """One entry, and sentences about what changes without it. There may be none."""
+
+    acl: AclView
+    changes: list[str]
+
+
+async def all_acls(visitor: Visitor) -> list[AclView]:
+    response = await visitor.call(describe_request(EVERYTHING))
+    # Thousands of sentences take longer than clients should wait.
+    return await asyncio.to_thread(
+        lambda: [_acl_view(_acl(acl, found)) for found in response.resources for acl in found.acls]
+    )
+
+
+def _acl(acl: AclDescription, found: DescribeAclsResource) -> Acl:
+    return Acl(
+        resource=Resource(found.resource_type),
+        pattern=PatternType(found.pattern_type),
+        name=found.resource_name,
+        principal=acl.principal,
+        host=acl.host,
+        operation=Operation(acl.operation),
+        effect=AclEffect(acl.permission_type),
+    )
+
+
+def _acl_view(acl: Acl) -> AclView:
+    return AclView(
+        acl.principal,
+        acl.host,
+        word_of(acl.effect),
+        word_of(acl.operation),
+        word_of(acl.resource),
+        word_of(acl.pattern),
+        acl.name,
+        sentence_of(acl),
+    )
+
+
+async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
+    """The entry with these fields, and what changes without it. Raises HttpError."""
+    visitor.require(DESCRIBE_CLUSTER)
+    services = visitor.services
+    acl, acls = _acl_of(form), services.metadata.image.acls
+    if services.authorizer is None or acl not in acls:
+        raise HttpError(HTTPStatus.NOT_FOUND, "there is no such permission any more")
+    before, after = [
+        Authorizer(
+            AuditLog(services.clock),
+            super_users=parse_super_users(services.config.super_users),
+            allow_if_no_acl=services.config.allow_everyone_if_no_acl_found,
+        )
+        for _ in range(2)
+    ]
+    topics = services.metadata.image.topics_by_name
+
+    def compare() -> list[str]:
+        before.update(acls)
+        after.update(acls - {acl})
+        return changes_without(acl, before, after, topics)
+
+    return AclDetails(_acl_view(acl), await asyncio.to_thread(compare))
+
+
+def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]:
+    """Who may read and write the topic, as sentences. None if the visitor may not see it, or if nothing is checked."""
+    services = visitor.services
+    if services.authorizer is None or not visitor.may(DESCRIBE_CLUSTER):
+        return None
+    affecting = AclFilter(resource=Resource.TOPIC, pattern=MATCH, name=name)
+    found = []
+    for acl in services.metadata.image.acls:
+        if acl.operation in READ_OR_WRITE and affecting.matches(acl):
+            found.append(sentence_of(acl))
+        yield
+    return sorted(found)
+
+
+async def create_acl(visitor: Visitor, form: Form) -> None:
+    """Create an ACL from a form. Spaces are only removed where no name can have them."""
+    fields = {name: text.strip() for name, text in form.items()}
+    fields["principal"] = form.get("principal", "").lstrip()
+    if fields.get("resource") not in (word_of(Resource.TOPIC), word_of(Resource.CLUSTER)):
+        fields["name"] = form.get("name", "")
+    await _create(visitor, [_acl_of(fields)])
+
+
+async def delete_acl(visitor: Visitor, form: Form) -> None:
+    await _delete(visitor, _acl_of(form))
+
+
+async def change_permission(visitor: Visitor, form: Form) -> None:
+    """Create the entries of `sentence`. If the fields of an entry are given, too, they replace it."""
+    try:
+        acls = acls_of(form.get("sentence", ""))
+        for acl in acls:
+            require_possible_topic(acl)
+    except ValueError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
+    replaced = _acl_of(form) if form.get("principal") else None
+    await _create(visitor, acls)
+    if replaced is not None and replaced not in acls:
+        await _delete(visitor, replaced)
+
+
+async def _create(visitor: Visitor, acls: Sequence[Acl]) -> None:
+    for result in (await visitor.call(create_request(acls))).results:
+        check(result)
+
+
+async def _delete(visitor: Visitor, acl: Acl) -> None:
+    check((await visitor.call(DeleteAclsRequest(filters=[only(acl)]))).filter_results[0])
+
+
+def _acl_of(form: Form) -> Acl:
+    """The ACL that a form names. Names are exact: a blank at the end belongs to another entry."""
+    for field in ("name", "principal"):
+        required(form, field)
+    return Acl(
+        resource=_number(form, "resource", Resource),
+        pattern=_number(form, "pattern", PatternType),
+        name=form["name"],
+        principal=form["principal"],
+        host=form.get("host") or "*",
+        operation=_number(form, "operation", Operation),
+        effect=_number(form, "permission", AclEffect),
+    )
+
+
+def _number(form: Form, name: str, kind: type[Number]) -> Number:
+    for number in kind:
+        if word_of(number) == form.get(name):
+            return number
+    raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must be one of {', '.join(map(word_of, kind))}")
+
+
+def required(form: Form, name: str) -> str:
+    """The field as it was typed: spaces are part of passwords, and of the names of users and groups."""
+    text = form.get(name, "")
+    if not text or (text.isspace() and name != "password"):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
+    return text

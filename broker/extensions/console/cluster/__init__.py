@@ -1,0 +1,1 @@
+"""The overview, the pages about nodes, and moves of partitions between them."""

@@ -1,0 +1,353 @@
+"""Moves partitions between nodes: the running moves, a preview of new ones, and their start."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Annotated
+
+import msgspec
+
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.moves import Move, moves_to
+from millstream.broker.client.partition_plans import Plan
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.cluster.move_limits import (
+    MoveLimits,
+    available_nodes,
+    moving_partitions,
+    present_limit,
+)
+from millstream.broker.extensions.console.parameters import whole_number
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import (
+    REFRESH_S,
+    button,
+    hidden_fields,
+    labelled,
+    number_field,
+    page,
+    select,
+    size,
+    table,
+    text_field,
+)
+from millstream.broker.extensions.console.topics.partition_logs import LogReader
+from millstream.broker.extensions.console.topics.topic_actions import INT16_MAX, INT32_MAX, TIMEOUT_MS
+from millstream.broker.extensions.console.visitor import Visitor, refusal
+from millstream.broker.metadata import MetadataImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from millstream.broker.text import count_text
+from millstream.protocol.messages.replicas import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
+
+# How many moves one plan has. The rest needs another plan, when these are complete.
+MOVES_MAX = 500
+# The limits to choose from, in bytes per second.
+SPEEDS = (1_000_000, 5_000_000, 10_000_000, 25_000_000, 50_000_000, 100_000_000, 250_000_000)
+
+Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
+Node = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
+
+
+@dataclass(frozen=True, slots=True)
+class RunningMoves:
+    """The first `MOVES_MAX` of the `found` partitions that move. `throttle`: how many bytes per second each node copies
+    at most."""
+
+    moving: list[Move]
+    found: int
+    nodes: list[int]
+    throttle: int | None
+
+
+@dataclass(slots=True)
+class MovePlan:
+    """What moves, before anything does. `total` also counts the moves that are left for another plan."""
+
+    moves: list[Move]
+    total: int
+    notes: list[str] = field(default_factory=list)
+
+
+async def running_moves(visitor: Visitor, slices: Slices) -> RunningMoves:
+    visitor.require(DESCRIBE_CLUSTER)
+    image = visitor.services.metadata.image
+    moving = await slices.run(moving_partitions(image))
+    return RunningMoves(moving[:MOVES_MAX], len(moving), available_nodes(image), present_limit(image))
+
+
+async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: LogReader, slices: Slices) -> MovePlan:
+    """Plan moves for the preview.
+
+    With `topic`, it puts `replicas` replicas of each partition on `nodes`. With `drain`, it moves everything away from
+    a node. Otherwise it spreads all partitions evenly over all nodes. Raises HttpError."""
+    visitor.require(ALTER_CLUSTER)
+    image = visitor.services.metadata.image
+    if running := len(await slices.run(moving_partitions(image))):
+        reason = f"partitions still move: {running}. Wait until they have moved, or cancel the moves"
+        raise HttpError(HTTPStatus.CONFLICT, reason)
+    name, drained = parameters.get("topic", ""), whole_number(parameters, "drain", INT32_MAX)
+    available = _nodes(parameters.get("nodes", ""), available_nodes(image))
+    replicas = whole_number(parameters, "replicas", INT16_MAX)
+    if name and name not in image.topics_by_name:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
+    assignments = await slices.run(_assignments(image))
+    racks = {node: image.brokers[node].rack for node in available_nodes(image)}
+    machines = {node: broker.machine for node, broker in image.brokers.items() if broker.machine is not None}
+
+    def make_plan() -> Plan:
+        plan = Plan(assignments, racks, machines)
+        if name:
+            plan.place([key for key in assignments if key[0] == name], available, replica_count=replicas)
+        elif drained is not None:
+            leaving = plan.nodes_with(drained)
+            on_node = [key for key, nodes in assignments.items() if not leaving.isdisjoint(nodes)]
+            plan.place(on_node, [node for node in available if node not in leaving])
+        else:
+            plan.balance()
+        return plan
+
+    try:
+        changes = (await in_worker(make_plan)).changes()
+    except ClientError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
+    first = dict(list(changes.items())[:MOVES_MAX])
+    logs = await reader.read([image.topics_by_name[topic] for topic in {topic for topic, _ in first}])
+    sizes = {key: logs.found[key].size_bytes for key in first if key in logs.found}
+    return MovePlan(moves_to(first, assignments, sizes), len(changes), logs.notes)
+
+
+def _assignments(image: MetadataImage) -> Steps[dict[tuple[str, int], Sequence[int]]]:
+    assignments: dict[tuple[str, int], Sequence[int]] = {}
+    for topic in image.topics_by_name.values():
+        for each in topic.partitions:
+            assignments[topic.name, each.partition] = each.replicas
+        yield
+    return assignments
+
+
+def _nodes(text: str, available: list[int]) -> list[int]:
+    """The nodes that `text` names. All available ones if it is empty."""
+    named = [part for part in re.split(r"[,\s]+", text) if part]
+    wrong = next((part for part in named if part not in map(str, available)), None)
+    if wrong is not None:
+        nodes = ", ".join(map(str, available))
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{wrong} is not an available node. Choose from these: {nodes}")
+    return sorted({int(part) for part in named}) or available
+
+
+async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits) -> None:
+    """Start the moves of a plan, or cancel moves. `replicas` is JSON: {"orders": {"0": [1, 2], "1": null}}.
+
+    With `keep_number`, the number of replicas stays: it can have changed since the preview. With `throttle`, each node
+    copies at most so many bytes per second."""
+    try:
+        wanted = msgspec.json.decode(form.get("replicas", ""), type=dict[str, dict[Partition, list[Node] | None]])
+    except msgspec.DecodeError as error:
+        reason = f'replicas must look like {{"orders": {{"0": [1, 2]}}}}, or null to cancel a move: {error}'
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason) from None
+    throttle = whole_number(form, "throttle")
+    topics = [
+        ReassignableTopic(
+            name=name,
+            partitions=[ReassignablePartition(partition_index=each, replicas=nodes) for each, nodes in moves.items()],
+        )
+        for name, moves in wanted.items()
+    ]
+    request = AlterPartitionReassignmentsRequest(
+        topics=topics, timeout_ms=TIMEOUT_MS, allow_replication_factor_change=not form.get("keep_number")
+    )
+    if throttle:
+        try:
+            # Before they start, so that no node copies faster at first.
+            await limits.set(visitor, _new_moves(visitor.services.metadata.image, wanted), throttle)
+            response = await visitor.call(request)
+        finally:
+            limits.remove_at_the_end(visitor)
+    else:
+        response = await visitor.call(request)
+    answers = [(topic.name, partition) for topic in response.responses for partition in topic.partitions]
+    refused = [(name, partition) for name, partition in answers if partition.error_code]
+    if refused:
+        name, first = refused[0]
+        refused_with = refusal(first.error_code, first.error_message)
+        reason = f"partition {first.partition_index} of {name} stays as it is: {refused_with}"
+        if len(answers) > 1:
+            reason += f". This is so for {len(refused)} of {len(answers)} partitions"
+        raise HttpError(refused_with.status, reason)
+
+
+def _new_moves(image: MetadataImage, wanted: Mapping[str, Mapping[int, list[int] | None]]) -> list[Move]:
+    """The moves in `wanted`, without cancellations and without unknown partitions, which the request will refuse."""
+    moves = []
+    for topic, partitions in wanted.items():
+        for partition, after in partitions.items():
+            present = image.partition(topic, partition)
+            if present is not None and after is not None:
+                moves.append(Move(topic, partition, present.replicas, after))
+    return moves
+
+
+async def change_limit(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits, slices: Slices) -> None:
+    """Change the limit of the running moves to the field `throttle`. Empty means no limit. Raises HttpError."""
+    throttle = whole_number(form, "throttle")
+    if not throttle:
+        await limits.remove(visitor)
+        return
+    moving = await slices.run(moving_partitions(visitor.services.metadata.image))
+    if not moving:
+        raise HttpError(HTTPStatus.CONFLICT, "no partition is moving, so there is nothing to limit")
+    try:
+        await limits.set(visitor, moving, throttle)
+    finally:
+        limits.remove_at_the_end(visitor)
+
+
+def moves_page(view: RunningMoves, *, can_change: bool) -> Html:
+    rows = [
+        (
+            element("a", each.topic, href=address("topics", each.topic)),
+            each.partition,
+            _names(each.before),
+            _names(each.after),
+            button("Cancel", "/moves", replicas=_json([each], is_cancelled=True)) if can_change else None,
+        )
+        for each in view.moving
+    ]
+    if rows:
+        content = table(("Topic", "#Partition", "From nodes", "To nodes", ""), rows)
+    else:
+        content = element("p", "No partition is moving.", class_="empty")
+    rest = f"The first {len(rows)} of {view.found:,} partitions." if view.found > len(rows) else None
+    forms = (
+        element("h2", "Move more"),
+        element(
+            "p", "You see a preview before anything moves. Clients can use the partitions meanwhile.", class_="quiet"
+        ),
+        element(
+            "form",
+            element("button", "Spread all partitions evenly"),
+            action="/moves/plan",
+            class_="bar",
+        ),
+        element(
+            "form",
+            labelled("Node", select("drain", [(str(node), f"Node {node}") for node in view.nodes], "")),
+            element("button", "Move everything away from it"),
+            action="/moves/plan",
+            class_="bar",
+        ),
+    )
+    return page(
+        "Moving partitions",
+        element("p", element("a", "Overview", href="/"), class_="path"),
+        element("h1", "Moving partitions"),
+        element(
+            "div", content, element("p", rest, class_="quiet") if rest else None, id="live", data_refresh=REFRESH_S
+        ),
+        *((_limit_form(view), *forms) if can_change else ()),
+        section="",
+    )
+
+
+def _limit_form(view: RunningMoves) -> Html | None:
+    """The form that changes the speed limit, or removes one that former moves have left."""
+    if view.moving:
+        return element(
+            "form",
+            _speed_field(view.throttle),
+            element("button", "Set"),
+            method="post",
+            action="/moves/limit",
+            class_="bar",
+        )
+    if view.throttle is None:
+        return None
+    text = f"Replicas that catch up are still limited to {size(view.throttle)} per second, as for earlier moves."
+    return element("div", element("p", text), button("Remove the limit", "/moves/limit"), class_="empty")
+
+
+def _speed_field(chosen: int | None) -> Html:
+    speeds = sorted({*SPEEDS, *([] if chosen is None else [chosen])})
+    options = [("", "Without a limit"), *((str(speed), f"Up to {size(speed)} per second") for speed in speeds)]
+    return labelled("Speed of each node", select("throttle", options, "" if chosen is None else str(chosen)))
+
+
+def move_form(topic: str, replicas: int) -> Html:
+    """The form that moves partitions, on the page of a topic. Its button only shows a preview."""
+    return element(
+        "details",
+        element("summary", "Move partitions, or change the number of replicas"),
+        element(
+            "form",
+            *hidden_fields({"topic": topic}),
+            labelled("Replicas of each partition", number_field("replicas", value=replicas)),
+            labelled("On nodes", text_field("nodes", placeholder="all, or 1, 2, 3")),
+            element("button", "Preview"),
+            action="/moves/plan",
+            class_="fields",
+        ),
+        class_="action",
+    )
+
+
+def plan_page(plan: MovePlan) -> Html:
+    moves = plan.moves
+    known = [each.bytes for each in moves if each.bytes is not None]
+    copied = size(sum(known)) if any(known) else "Nothing"
+    if len(known) < len(moves):
+        copied = f"At least {size(sum(known))}"
+    keeps_number = all(len(each.before) == len(each.after) for each in moves)
+    rest = None
+    if plan.total > len(moves):
+        rest = f"These are the first {len(moves)} of {plan.total:,} moves. Make another plan when they are complete."
+    content = (
+        (
+            element("p", f"{copied} is copied between nodes."),
+            element("p", rest, class_="quiet") if rest else None,
+            element(
+                "form",
+                *hidden_fields({"replicas": _json(moves), **({"keep_number": "true"} if keeps_number else {})}),
+                _speed_field(None) if any(each.added for each in moves) else None,
+                element("button", f"Change {count_text(len(moves), 'partition')}"),
+                element("a", "Cancel", href="/moves", class_="button"),
+                method="post",
+                action="/moves",
+                class_="bar",
+            ),
+            table(("Topic", "#Partition", "On nodes now", "Then", "#Copied"), map(_planned_row, moves)),
+        )
+        if moves
+        else (element("p", "Nothing has to move: the replicas are there already.", class_="empty"),)
+    )
+    return page(
+        "New moves",
+        element("p", element("a", "Moving partitions", href="/moves"), class_="path"),
+        element("h1", "New moves"),
+        *[element("p", note, class_="problem") for note in plan.notes],
+        *content,
+        section="",
+    )
+
+
+def _planned_row(move: Move) -> Sequence[object]:
+    return move.topic, move.partition, _names(move.before), _names(move.after), size(move.bytes)
+
+
+def _names(nodes: Sequence[int]) -> str:
+    return ", ".join(map(str, nodes))
+
+
+def _json(moves: Sequence[Move], *, is_cancelled: bool = False) -> str:
+    replicas: dict[str, dict[str, Sequence[int] | None]] = {}
+    for each in moves:
+        replicas.setdefault(each.topic, {})[str(each.partition)] = None if is_cancelled else each.after
+    return msgspec.json.encode(replicas).decode()

@@ -1,0 +1,269 @@
+"""One node: its disk, its largest partitions and its settings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from heapq import heapify, heappop
+from http import HTTPStatus
+
+from millstream.broker.client.configs import SOURCES, is_set
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.cluster.cluster_views import NodeView, SettingView, with_disk
+from millstream.broker.extensions.console.nodes import DESCRIBE_LOG_DIRS_VERSION, ask_as, ask_nodes
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import (
+    UNKNOWN,
+    action,
+    fact_list,
+    labelled,
+    number,
+    page,
+    select,
+    setting_texts,
+    size,
+    table,
+    text_field,
+)
+from millstream.broker.extensions.console.topics.settings import change_setting, settings_section
+from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.network import PeerConnection
+from millstream.broker.network.http import HttpError
+from millstream.broker.platform.data_directory import disk_space
+from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, Operation, Permission, Resource
+from millstream.broker.services import Services
+from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.protocol.config_numbers import ConfigSource, ResourceType
+from millstream.protocol.messages.configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
+from millstream.protocol.messages.replicas import DescribeLogDirsRequest, DescribeLogDirsResponse
+
+DESCRIBE_SETTINGS = Permission(Resource.CLUSTER, Operation.DESCRIBE_CONFIGS)
+DESCRIBE_CONFIGS_VERSION = 4
+PARTITIONS_SHOWN = 50
+# The size as a negative number, so that the largest one is the first of a heap. The topic, and the partition.
+_Stored = tuple[int, str, int]
+# For whom a setting is changed.
+THIS_NODE, ALL_NODES = "node", "all"
+
+
+@dataclass(frozen=True, slots=True)
+class StoredPartition:
+    """The size of one replica. `share` is its part of all data on the node."""
+
+    topic: str
+    partition: int
+    size_bytes: int
+    share: float
+
+
+@dataclass(frozen=True, slots=True)
+class NodeSetting(SettingView):
+    """One setting of a node. `source` says where the value was set. Settings that need a restart are `read_only`."""
+
+    source: str
+    read_only: bool
+    documentation: str
+
+
+@dataclass(slots=True)
+class NodeDetails:
+    """What the page of a node shows.
+
+    `partitions` are the largest ones that the visitor may see. Sizes are None if the node did not answer. `notes` say
+    what is missing."""
+
+    node: NodeView
+    rack: str | None
+    directory: str = ""
+    data_bytes: int | None = None
+    partition_count: int | None = None
+    partitions: list[StoredPartition] = field(default_factory=list)
+    settings: list[NodeSetting] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+async def node_details(visitor: Visitor, node: NodeView, connect: Connect, slices: Slices) -> NodeDetails:
+    """Read the disk, partitions and settings of a node. Raises HttpError if the visitor may see nothing of it."""
+    may_see_settings = visitor.may(DESCRIBE_SETTINGS)
+    if not may_see_settings:
+        visitor.require(DESCRIBE_CLUSTER)
+    view = NodeDetails(node, visitor.services.metadata.image.brokers[node.node_id].rack)
+
+    async def ask(node_id: int, peer: PeerConnection) -> None:
+        if visitor.may(DESCRIBE_CLUSTER):
+            if node_id == visitor.services.node_id:
+                stored = await slices.run(_stored_here(view, visitor.services))
+            else:
+                response = await peer.send(
+                    DescribeLogDirsRequest(topics=None),
+                    DescribeLogDirsResponse,
+                    version=DESCRIBE_LOG_DIRS_VERSION,
+                    timeout_ms=TIMEOUT_MS,
+                    slices=slices,
+                )
+                stored = await slices.run(_stored_there(view, response))
+            await slices.run(_add_partitions(visitor, view, stored))
+        if may_see_settings:
+            resource = DescribeConfigsResource(resource_type=ResourceType.BROKER, resource_name=str(node_id))
+            request = DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
+            described = await ask_as(
+                visitor, node_id, peer, request, DescribeConfigsResponse, DESCRIBE_CONFIGS_VERSION, slices
+            )
+            view.settings = _settings(described)
+
+    if node.state == "not reachable":
+        view.notes.append("This node is not reachable.")
+    else:
+        await ask_nodes([node.node_id], connect, ask, "The details", view.notes)
+    return view
+
+
+def _stored_here(view: NodeDetails, services: Services) -> Steps[list[_Stored]]:
+    """The sizes of the replicas on this node, like `_stored_there`.
+
+    It needs no response, and so takes a third of the time."""
+    view.directory = services.logs.data_directory
+    space = disk_space(view.directory)
+    view.node = with_disk(view.node, space.total_bytes, space.usable_bytes)
+    stored = []
+    for partition in tuple(services.partitions):
+        stored.append((-partition.log.size_bytes, partition.topic, partition.index))
+        yield
+    return stored
+
+
+def _stored_there(view: NodeDetails, response: DescribeLogDirsResponse) -> Steps[list[_Stored]]:
+    stored = []
+    for directory in response.results:
+        view.directory = directory.log_dir
+        view.node = with_disk(view.node, directory.total_bytes, directory.usable_bytes)
+        for topic in directory.topics:
+            for each in topic.partitions:
+                stored.append((-each.partition_size, topic.name, each.partition_index))
+            yield
+    return stored
+
+
+def _add_partitions(visitor: Visitor, view: NodeDetails, stored: list[_Stored]) -> Steps[None]:
+    total = view.data_bytes = -sum([size for size, _, _ in stored])
+    view.partition_count = len(stored)
+    yield
+    heapify(stored)
+    while stored and len(view.partitions) < PARTITIONS_SHOWN:
+        yield
+        negative_size, topic, partition = heappop(stored)
+        if visitor.may(DESCRIBE_TOPIC, topic):
+            share = -negative_size / total if total else 0
+            view.partitions.append(StoredPartition(topic, partition, -negative_size, share))
+
+
+def _settings(response: DescribeConfigsResponse) -> list[NodeSetting]:
+    result = response.results[0]
+    check(result)
+    settings = []
+    for each in sorted(result.configs, key=lambda config: config.name):
+        default = next((one.value for one in each.synonyms if one.source == ConfigSource.DEFAULT), None)
+        settings.append(
+            NodeSetting(
+                name=each.name,
+                value="(hidden)" if each.is_sensitive else each.value,
+                default=default,
+                is_changed=is_set(each),
+                source=SOURCES.get(each.config_source, UNKNOWN),
+                read_only=each.read_only,
+                documentation=each.documentation or "",
+            )
+        )
+    return settings
+
+
+async def change_node_setting(visitor: Visitor, node_id: str, form: Mapping[str, str]) -> None:
+    """Change a broker setting. Without a value, the default applies again. The field `for` is `node` or `all`."""
+    target = form.get("for") or THIS_NODE
+    if target not in (THIS_NODE, ALL_NODES):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"for must be {THIS_NODE} or {ALL_NODES}")
+    await change_setting(visitor, ResourceType.BROKER, node_id if target == THIS_NODE else "", form)
+
+
+def node_page(view: NodeDetails, *, can_change: bool) -> Html:
+    node = view.node
+    stored = [each for each in view.partitions if each.size_bytes]
+    nothing = "They are not known." if view.data_bytes is None else "There are none with data."
+    total, usable = node.disk_total_bytes, node.disk_usable_bytes
+    used = None if total is None or usable is None else f"{size(total - usable)} of {size(total)}"
+    return page(
+        f"Node {node.node_id}",
+        element("p", element("a", "Overview", href="/"), class_="path"),
+        element("h1", f"Node {node.node_id}"),
+        *[element("p", note, class_="problem") for note in view.notes],
+        fact_list(
+            ("State", element("span", node.state, class_="state good" if node.state == "active" else "state bad")),
+            ("Disk used", used or UNKNOWN),
+            ("Its data", size(view.data_bytes)),
+            ("Partitions", number(view.partition_count)),
+            ("Led by it", number(node.partitions_led)),
+        ),
+        element(
+            "p",
+            join(node.address, f", rack {view.rack}" if view.rack else None),
+            element("br"),
+            element("code", view.directory),
+            class_="quiet",
+        ),
+        element(
+            "section",
+            element("h2", "Largest partitions"),
+            table(
+                ("Topic", "#Partition", "#Size", "#Share"),
+                [
+                    (
+                        element("a", each.topic, href=address("topics", each.topic)),
+                        each.partition,
+                        size(each.size_bytes),
+                        f"{each.share:.0%}" if each.share >= 0.01 else "< 1%",
+                    )
+                    for each in stored
+                ],
+            )
+            if stored
+            else element("p", nothing, class_="empty"),
+        ),
+        _settings_section(view, can_change=can_change),
+        section="",
+    )
+
+
+def _settings_section(view: NodeDetails, *, can_change: bool) -> Html:
+    def row(setting: NodeSetting) -> Sequence[object]:
+        name = element("code", setting.name)
+        if setting.documentation:
+            name = element(
+                "details", element("summary", name), element("p", setting.documentation, class_="quiet"), class_="more"
+            )
+        return (
+            name,
+            *setting_texts(setting.name, setting.value, setting.default),
+            setting.source,
+        )
+
+    settings = view.settings
+    if not settings:
+        return element("section", element("h2", "Settings"), element("p", "They are not known.", class_="empty"))
+    columns = ("Setting", "Value", "Default", "Source")
+    names = [setting.name for setting in settings if not setting.read_only]
+    change = None
+    if can_change:
+        change = action(
+            "Change a setting",
+            address("nodes", str(view.node.node_id), "settings"),
+            element("p", "These apply at once. All others need a change of the file and a restart.", class_="quiet"),
+            labelled("Setting", select("name", [(name, name) for name in names], "")),
+            labelled("Value", text_field("value", placeholder="empty: the default")),
+            labelled("For", select("for", [(THIS_NODE, "This node"), (ALL_NODES, "All nodes")], "")),
+            button="Change",
+        )
+    return settings_section(settings, columns, row, change)

@@ -1,0 +1,310 @@
+"""Kafka Connect over its REST interface: connectors, their state, and their control.
+
+`connect.url` names the workers. Its logins are only sent to them, and no error or page has them. A worker that is slow
+or gone costs a page at most `TIMEOUT_S`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import quote
+
+from millstream.broker.extensions.console.connect.connect_worker import HIDDEN, T, Worker, WorkerError, masked
+from millstream.broker.extensions.console.connect.connector_settings import read_settings
+from millstream.broker.extensions.console.topics.topic_actions import require_name
+from millstream.broker.network.http import HttpError
+
+TIMEOUT_S = 3.0
+# The time limit of a change. A restart answers only when the tasks have their new state.
+CHANGE_TIMEOUT_S = 15.0
+# Matches the names of secret settings. Connectors have passwords of their own in their settings.
+_SECRET_NAME = re.compile(
+    r"password|passwd|pwd|passphrase|secret|token|credential|jaas|user\.info|(access|api)[._-]?key|private|\.key$", re.I
+)
+# Connect creates connectors with these characters. But since Kafka 4.0, it refuses addresses with most of them. With
+# braces, it reports an error after the creation.
+_UNUSABLE_IN_NAME = re.compile(r"[/\\%{}\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+# A character takes up to 12 bytes in an address, and Connect allows 8 KB for the head of a request.
+NAME_CHARACTERS_MAX = 500
+# Some descriptions of settings are HTML.
+_TAG = re.compile(r"</?[a-z]+>")
+# The actions that Kafka Connect has for a connector, and the requests for them.
+ACTIONS = {
+    "pause": ("PUT", "pause"),
+    "resume": ("PUT", "resume"),
+    "stop": ("PUT", "stop"),
+    "forget": ("DELETE", "offsets"),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class TaskView:
+    """One task of a connector. `trace` is the error of a failed task."""
+
+    id: int
+    state: str
+    worker: str
+    trace: str
+
+
+@dataclass(frozen=True, slots=True)
+class ConnectorView:
+    cluster: str
+    name: str
+    kind: str
+    state: str
+    worker: str
+    trace: str
+    tasks: list[TaskView]
+    settings: dict[str, str]
+
+    @property
+    def failed(self) -> int:
+        return sum(task.state == "FAILED" for task in self.tasks) + (self.state == "FAILED")
+
+
+@dataclass(slots=True)
+class ConnectView:
+    """The connectors of all Connect clusters.
+
+    `clusters` are the addresses without logins. `notes` say which of them did not answer."""
+
+    clusters: list[str]
+    connectors: list[ConnectorView] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class PluginView:
+    """A kind of connector that a cluster has installed."""
+
+    name: str
+    type: str
+    version: str
+
+
+@dataclass(frozen=True, slots=True)
+class KnownSetting:
+    """A setting of a kind of connector. `default` is None if there is none."""
+
+    name: str
+    default: str | None
+    is_required: bool
+    is_important: bool
+    documentation: str
+
+
+@dataclass(frozen=True, slots=True)
+class NewConnector:
+    """What one can choose for a new connector. `settings` are those of the plugin `chosen`."""
+
+    cluster: str
+    plugins: list[PluginView]
+    chosen: str
+    settings: list[KnownSetting]
+
+
+class ConnectClusters:
+    """Reads and changes the connectors of all Connect clusters. `addresses` is the value of `connect.url`."""
+
+    def __init__(self, addresses: str | None) -> None:
+        workers = [Worker(text.strip()) for text in (addresses or "").split(",") if text.strip()]
+        self._workers = {worker.name: worker for worker in workers}
+
+    async def read(self, timeout_s: float = TIMEOUT_S) -> ConnectView:
+        """All connectors, sorted by name within their cluster."""
+        view = ConnectView(list(self._workers))
+        answers = await self._ask_all("/connectors?expand=status&expand=info", dict, view.notes, timeout_s)
+
+        def connectors() -> list[ConnectorView]:
+            return [
+                _connector(cluster, name, each)
+                for cluster, found in answers.items()
+                for name, each in sorted(found.items())
+            ]
+
+        # Thousands of connectors have many settings.
+        view.connectors = await asyncio.to_thread(connectors)
+        return view
+
+    async def names(self, notes: list[str], timeout_s: float) -> dict[str, list[str]]:
+        """The names of the connectors by cluster. `notes` say which clusters are missing."""
+        return await self._ask_all("/connectors", list, notes, timeout_s)
+
+    async def _ask_all(self, path: str, kind: type[T], notes: list[str], timeout_s: float) -> dict[str, T]:
+        async def ask(worker: Worker) -> T:
+            try:
+                return await worker.read(path, kind, timeout_s)
+            except WorkerError as error:
+                notes.append(f"Kafka Connect at {worker.name} {error}.")
+                return kind()
+
+        answers = await asyncio.gather(*map(ask, self._workers.values()))
+        return dict(zip(self._workers, answers, strict=True))
+
+    async def find(self, cluster: str, name: str) -> ConnectorView:
+        """The connector with this name. Raises HttpError."""
+        return _connector(cluster, name, await self._read(cluster, name))
+
+    async def _read(self, cluster: str, name: str) -> dict[str, Any]:
+        """`info` and `status` as Kafka Connect sends them."""
+        path, worker = _path(name), self._worker(cluster)
+        try:
+            info = await worker.read(path, dict, TIMEOUT_S)
+            try:
+                status = await worker.read(f"{path}/status", dict, TIMEOUT_S)
+            except WorkerError as error:
+                if error.status != HTTPStatus.NOT_FOUND:
+                    raise
+                status = {}  # it was created a moment ago
+        except WorkerError as error:
+            raise _refused(worker, error, name) from None
+        return {"info": info, "status": status}
+
+    async def choices(self, cluster: str, chosen: str) -> NewConnector:
+        """The plugins of a cluster, and the settings of the one that is `chosen`. Raises HttpError."""
+        worker = self._worker(cluster)
+        try:
+            plugins = await worker.read("/connector-plugins", list, TIMEOUT_S)
+            path = _path(chosen, "connector-plugins")
+            known = await worker.read(f"{path}/config", list, TIMEOUT_S) if chosen else []
+        except WorkerError as error:
+            raise _refused(worker, error) from None
+        names = [PluginView(str(each["class"]), str(each.get("type")), str(each.get("version"))) for each in plugins]
+        return NewConnector(cluster, names, chosen, [_known_setting(each) for each in known])
+
+    async def create(self, cluster: str, form: Mapping[str, str]) -> str:
+        """Create a connector from a form. The fields are `name` and `settings`. Returns the name."""
+        settings = _with_secrets(read_settings(form.get("settings", "")), {})
+        # Connect removes spaces around a name, too.
+        name = form.get("name", "").strip() or settings.get("name", "").strip()
+        _check_new_name(name)
+        await self._send(cluster, "POST", "/connectors", {"name": name, "config": {**settings, "name": name}})
+        return name
+
+    async def change(self, cluster: str, name: str, form: Mapping[str, str]) -> None:
+        """Carry out the action of a form on a connector.
+
+        `action`: restart, pause, resume, stop, forget (its offsets), settings or delete. A restart has `task`, or
+        restarts the connector with all tasks. The others have `settings`, or `confirm` with the name, if they cannot be
+        undone."""
+        action, task = form.get("action", ""), form.get("task", "")
+        path = _path(name)
+        if action in ("forget", "delete"):
+            require_name(form, name)
+        if action in ACTIONS:
+            method, target = ACTIONS[action]
+            await self._send(cluster, method, f"{path}/{target}")
+        elif action == "settings":
+            info = (await self._read(cluster, name))["info"]
+            settings = _with_secrets(read_settings(form.get("settings", "")), info.get("config") or {})
+            await self._send(cluster, "PUT", f"{path}/config", {**settings, "name": name})
+        elif action == "delete":
+            await self._send(cluster, "DELETE", path)
+        elif action != "restart":
+            names = ", ".join(["restart", *ACTIONS, "settings"])
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"action must be one of {names} or delete")
+        elif not task:
+            await self._send(cluster, "POST", f"{path}/restart?includeTasks=true")
+        elif task.isascii() and task.isdecimal():
+            await self._send(cluster, "POST", f"{path}/tasks/{task}/restart")
+        else:
+            raise HttpError(HTTPStatus.BAD_REQUEST, "task must be the number of a task, such as 0")
+
+    async def _send(self, cluster: str, method: str, path: str, body: Mapping[str, object] | None = None) -> None:
+        worker = self._worker(cluster)
+        try:
+            await worker.send(method, path, CHANGE_TIMEOUT_S, body)
+        except WorkerError as error:
+            if not error.status:
+                error = WorkerError(f"{error}. See whether the change was made before you repeat it")
+            raise _refused(worker, error) from None
+
+    def _worker(self, cluster: str) -> Worker:
+        worker = self._workers.get(cluster)
+        if worker is None:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"connect.url does not name {cluster}")
+        return worker
+
+
+def _refused(worker: Worker, error: WorkerError, connector: str = "") -> HttpError:
+    reason = f"Kafka Connect at {worker.name} {error}"
+    if error.status == HTTPStatus.BAD_REQUEST and _UNUSABLE_IN_NAME.search(connector):
+        reason += ". It cannot show or change a connector with / \\ or % in its name, although it lists it"
+    return HttpError(HTTPStatus.BAD_GATEWAY, reason)
+
+
+def _check_new_name(name: str) -> None:
+    if not name:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "type a name for the connector")
+    if len(name) > NAME_CHARACTERS_MAX:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"choose a name with up to {NAME_CHARACTERS_MAX} characters")
+    if name in (".", "..") or _UNUSABLE_IN_NAME.search(name):
+        reason = "Kafka Connect cannot show, change or delete a connector with this name"
+        advice = "Choose one without / \\ % { } and control characters, and other than . or .."
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{reason}. {advice}")
+
+
+def _path(name: str, collection: str = "connectors") -> str:
+    if name in (".", ".."):  # in a path, they are other resources
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no connector {name}")
+    return f"/{collection}/{quote(name, safe='')}"
+
+
+def _connector(cluster: str, name: str, found: Mapping[str, Any]) -> ConnectorView:
+    status, info = found.get("status") or {}, found.get("info") or {}
+    state = status.get("connector") or {}
+    settings = info.get("config") or {}
+    return ConnectorView(
+        cluster=cluster,
+        name=name,
+        kind=str(status.get("type") or info.get("type") or ""),
+        state=str(state.get("state") or ("UNKNOWN" if status else "STARTING")),
+        worker=str(state.get("worker_id") or ""),
+        trace=masked(str(state.get("trace") or "")),
+        tasks=list(_tasks(status.get("tasks") or ())),
+        settings={key: _setting(key, value) for key, value in sorted(settings.items())},
+    )
+
+
+def _tasks(tasks: Sequence[Mapping[str, Any]]) -> Iterable[TaskView]:
+    for task in tasks:
+        trace = masked(str(task.get("trace") or ""))
+        yield TaskView(int(task["id"]), str(task.get("state")), str(task.get("worker_id") or ""), trace)
+
+
+def _setting(name: str, value: object) -> str:
+    """A value as the page shows it, with secrets hidden. `${file:…}` and the like only say where a secret is."""
+    text = "" if value is None else str(value)
+    return HIDDEN if _SECRET_NAME.search(name) and text and not text.startswith("${") else masked(text)
+
+
+def _with_secrets(typed: Mapping[str, str], present: Mapping[str, Any]) -> dict[str, str]:
+    """The settings that somebody typed, with the values that the page had hidden. Raises HttpError."""
+    settings = {}
+    for name, value in typed.items():
+        known = present.get(name)
+        if known is not None and value == _setting(name, known):
+            settings[name] = str(known)
+        elif HIDDEN in value:
+            reason = f"type the whole value of {name}, with its password. The page shows {HIDDEN} instead of it"
+            raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+        else:
+            settings[name] = value
+    return settings
+
+
+def _known_setting(found: Mapping[str, Any]) -> KnownSetting:
+    default = found.get("default_value")
+    return KnownSetting(
+        name=str(found.get("name")),
+        default=None if default is None else str(default),
+        is_required=bool(found.get("required")),
+        is_important=found.get("importance") == "HIGH",
+        documentation=_TAG.sub("", str(found.get("documentation") or "")),
+    )

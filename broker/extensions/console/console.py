@@ -1,0 +1,228 @@
+"""The console's addresses. Each page is HTML, or JSON for `Accept: application/json`.
+
+| path | page |
+|---|---|
+| / | nodes, traffic, and what needs attention |
+| /nodes/ID | disk, largest partitions and settings of a node |
+| /topics | topics: `filter`, `sort`, `order`, `internal` |
+| /topics/NAME | messages, partitions and settings, see `message_query` |
+| /topics/NAME/groups | the consumer groups that read the topic |
+| /topics/NAME/send | a new message; `partition` and `offset` of one whose content it begins with |
+| /topics/NAME/download | the messages of a page as a file: `type` |
+| /topics/NAME/deletion | preview of what a deletion of messages loses: `before`, `partition`, `time`, `offset` |
+| /topics/NAME/events | new messages as they arrive, as server-sent events |
+| /groups | consumer groups: `filter` |
+| /groups/NAME | members, and lag by partition |
+| /groups/NAME/queue | a share group as a queue: jobs that wait, are in work or failed |
+| /groups/NAME/reset | preview of new offsets: `to`, `topic`, `time`, `offset` |
+| /transactions | transactional ids: `filter` |
+| /schemas | subjects of the schema registry: `filter` |
+| /schemas/SUBJECT | two versions side by side: `left`, `right` |
+| /connect | connectors of Kafka Connect |
+| /connect/CLUSTER | what a new connector can be: `class`. CLUSTER is the address of a worker in `connect.url` |
+| /connect/CLUSTER/NAME | a connector |
+| /mirrors, /mirrors/NAME | topics that are copied from other clusters: `skip` |
+| /mirrors/NAME/change | preview of a change: `action`, `topics` |
+| /moves | partitions that move between nodes |
+| /moves/plan | preview of new moves: `topic`, `replicas`, `nodes`; or `drain`: a node |
+| /search | what has the letters `q` in its name |
+| /access | users, ACLs and quotas |
+| /assets/... | stylesheet, script and icon |
+
+GET requests change nothing. `actions.py` has the changes, which are POST requests with the fields of a form.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+import json
+from collections.abc import AsyncIterator, Mapping, Sequence
+from http import HTTPStatus
+from importlib.resources import files
+from typing import TYPE_CHECKING
+from urllib.parse import unquote_to_bytes
+
+import msgspec
+
+from millstream.broker.extensions.admin.console_access import needs_login
+from millstream.broker.extensions.console.actions import change
+from millstream.broker.extensions.console.messages.downloads import FILES
+from millstream.broker.extensions.console.messages.tail import follow
+from millstream.broker.extensions.console.pages import Found, Pages
+from millstream.broker.extensions.console.parameters import message_query
+from millstream.broker.extensions.console.rendering.html import Html
+from millstream.broker.extensions.console.rendering.layout import error_page
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.metadata import TopicImage
+from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
+from millstream.broker.security import READ_TOPIC
+from millstream.broker.services.http_logins import HttpLogins
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.admin.sources import MetricsSources
+
+ASSETS = {
+    "console.css": "text/css; charset=utf-8",
+    "console.js": "text/javascript; charset=utf-8",
+    "icon.svg": "image/svg+xml",
+}
+# Browsers that follow a topic at the same time.
+FOLLOWERS_MAX = 16
+# A page may only load what this node serves. Other sites cannot show it in a frame.
+HEADERS = {
+    "Cache-Control": "no-store",
+    "Content-Security-Policy": (
+        "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; "
+        "form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+    ),
+    "Cross-Origin-Resource-Policy": "same-origin",
+    "Referrer-Policy": "same-origin",
+    "Vary": "Accept",
+    "X-Content-Type-Options": "nosniff",
+}
+
+
+class Console:
+    def __init__(self, sources: MetricsSources) -> None:
+        self._services = sources.services
+        self._logins = HttpLogins(sources.services, "console", is_needed=needs_login(sources.services.config))
+        self._pages = Pages(sources)
+        self._followers = 0
+
+    def stop(self) -> None:
+        self._pages.stop()
+
+    async def answer(self, request: HttpRequest) -> HttpResponse:
+        accepted = request.headers.get("accept", "")
+        wants_json = "application/json" in accepted and "text/html" not in accepted
+        path = [_decoded(part) for part in request.path.strip("/").split("/")]
+        try:
+            # Assets need no login, because the page that asks for one needs them.
+            if path[0] == "assets" and request.method != "POST":
+                return _asset("/".join(path[1:]))
+            visitor = await self._visitor(request)
+            if request.method == "POST":
+                return await self._change(path, request, visitor, wants_json=wants_json)
+            if path[0] == "topics" and path[2:] == ["events"]:
+                return self._follow(path[1], request, visitor)
+            if path[0] == "topics" and path[2:] == ["download"]:
+                return await self._download(self._pages.topic_image(path[1], visitor), request, visitor)
+            found = await self._pages.find(path, _parameters(request), visitor, request.has_client_left)
+            if wants_json and found.refusal is not None:
+                raise found.refusal
+        except HttpError as error:
+            if wants_json:
+                raise
+            return _html(
+                error_page(str(error), path, error.status),
+                error.status,
+                error.headers,
+            )
+        # A page with many long messages takes longer than other clients should wait.
+        return await asyncio.to_thread(_json if wants_json else _page, found)
+
+    async def _visitor(self, request: HttpRequest) -> Visitor:
+        return Visitor(self._services, await self._logins.session(request))
+
+    async def _download(self, topic: TopicImage, request: HttpRequest, visitor: Visitor) -> HttpResponse:
+        visitor.require(READ_TOPIC, topic.name)
+        parameters = _parameters(request)
+        kind = parameters.get("type", "json")
+        if kind not in FILES:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"type must be one of {', '.join(FILES)}")
+        query = dataclasses.replace(message_query(parameters), is_download=True)
+        messages = await self._pages.read(topic, query, request.has_client_left, visitor)
+        if messages.unread_partitions:
+            # Nobody would notice that the file is incomplete.
+            reason = f"messages would be missing in the file. {' '.join(messages.notes)} Choose another partition"
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
+        write, media_type, ending = FILES[kind]
+        headers = {**HEADERS, "Content-Disposition": f'attachment; filename="{topic.name}.{ending}"'}
+        return HttpResponse(await asyncio.to_thread(write, topic.name, messages.messages), media_type, headers=headers)
+
+    def _follow(self, name: str, request: HttpRequest, visitor: Visitor) -> HttpResponse:
+        topic = self._pages.topic_image(name, visitor)
+        visitor.require(READ_TOPIC, name)
+        if self._followers >= FOLLOWERS_MAX:
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"{FOLLOWERS_MAX} browsers already follow topics")
+        # A browser that connects again names the last event that it got.
+        reached = request.headers.get("last-event-id")
+        query = message_query({**_parameters(request), **({"since": reached} if reached else {})})
+
+        async def find_topic() -> TopicImage | None:
+            """The followed topic, as it is now.
+
+            None if the topic or the user was deleted, or if the visitor may not read it any more."""
+            try:
+                (await self._visitor(request)).require(READ_TOPIC, name)
+            except HttpError:
+                return None
+            return self._services.metadata.image.topics_by_id.get(topic.topic_id)
+
+        async def events() -> AsyncIterator[bytes]:
+            self._followers += 1
+            try:
+                async for event in follow(
+                    find_topic,
+                    query,
+                    self._pages.connect,
+                    request.has_client_left,
+                    self._pages.schemas,
+                    visitor.quota_wait_ms,
+                ):
+                    yield event
+            finally:
+                self._followers -= 1
+
+        return HttpResponse(events(), "text/event-stream", headers=HEADERS)
+
+    async def _change(
+        self, path: Sequence[str], request: HttpRequest, visitor: Visitor, *, wants_json: bool
+    ) -> HttpResponse:
+        if not self._pages.can_change:
+            raise HttpError(HTTPStatus.FORBIDDEN, "this console only shows the cluster (admin.console.changes.enable)")
+        # Only messages can have bytes that are not UTF-8.
+        errors = "surrogateescape" if path[-1] in ("messages", "lines") else "strict"
+        try:
+            # On a thread: a file with messages takes longer than other clients should wait.
+            form = await asyncio.to_thread(_form, request.body, errors)
+        except UnicodeDecodeError:
+            raise HttpError(HTTPStatus.BAD_REQUEST, "the fields must be UTF-8") from None
+        location = await change(path, form, visitor, self._pages)
+        if wants_json:
+            return HttpResponse(json.dumps({"location": location}).encode() + b"\n", headers=HEADERS)
+        return HttpResponse(b"", "text/plain", HTTPStatus.SEE_OTHER, {**HEADERS, "Location": location})
+
+
+def _form(body: bytes, errors: str) -> dict[str, str]:
+    fields = (pair.partition("=") for pair in body.decode("latin-1").replace("+", " ").split("&"))
+    return {_decoded(name): _decoded(value, errors) for name, _, value in fields}
+
+
+def _parameters(request: HttpRequest) -> dict[str, str]:
+    return {name: _decoded(value.replace("+", " ")) for name, value in request.query.items()}
+
+
+def _decoded(text: str, errors: str = "replace") -> str:
+    """Tools such as curl also send UTF-8 without percent signs. `text` then has one character for each byte."""
+    return unquote_to_bytes(text.encode("latin-1")).decode("utf-8", errors)
+
+
+def _asset(name: str) -> HttpResponse:
+    if name not in ASSETS:
+        raise HttpError(HTTPStatus.NOT_FOUND, "there is no such file")
+    return HttpResponse(files(__package__).joinpath(name).read_bytes(), ASSETS[name], headers=HEADERS)
+
+
+def _page(found: Found) -> HttpResponse:
+    return _html(found.page())
+
+
+def _json(found: Found) -> HttpResponse:
+    content = json.dumps(found.content(), default=msgspec.to_builtins)
+    return HttpResponse(content.encode() + b"\n", headers=HEADERS)
+
+
+def _html(page: Html, status: HTTPStatus = HTTPStatus.OK, headers: Mapping[str, str] | None = None) -> HttpResponse:
+    return HttpResponse(page.encode(), "text/html; charset=utf-8", status, {**HEADERS, **(headers or {})})

@@ -1,0 +1,1 @@
+"""The pages about consumer groups, and about share groups as queues."""

@@ -1,0 +1,202 @@
+"""Changes of a group: new offsets, with a preview, and its deletion."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from http import HTTPStatus
+from typing import Annotated, TypeVar
+
+import msgspec
+
+from millstream.broker.extensions.console.groups.group_views import GroupView
+from millstream.broker.extensions.console.groups.share_offsets import ALTER_OFFSETS_VERSION, alter_request
+from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
+from millstream.broker.extensions.console.parameters import OFFSET_MAX
+from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX, require_name
+from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.groups.common.records import SHARE_PROTOCOL
+from millstream.broker.network import PeerUnreachable
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import READ_GROUP, READ_TOPIC, Operation, Permission, Resource
+from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.text import count_text
+from millstream.protocol import Request, Response
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.committed_offsets import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+    OffsetCommitResponse,
+    OffsetDeleteRequest,
+    OffsetDeleteRequestPartition,
+    OffsetDeleteRequestTopic,
+    OffsetDeleteResponse,
+)
+from millstream.protocol.messages.groups import DeleteGroupsRequest, DeleteGroupsResponse
+from millstream.protocol.messages.share_groups import (
+    AlterShareGroupOffsetsResponse,
+    DeleteShareGroupOffsetsRequest,
+    DeleteShareGroupOffsetsRequestTopic,
+    DeleteShareGroupOffsetsResponse,
+)
+
+DELETE_GROUP = Permission(Resource.GROUP, Operation.DELETE)
+# The last version that identifies topics by name.
+OFFSET_COMMIT_VERSION = 9
+DELETE_GROUPS_VERSION = 2
+DELETE_OFFSETS_VERSION = 0
+TIMEOUT_MS = 5_000
+
+Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
+Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
+R = TypeVar("R", bound=Response)
+
+
+class Target(StrEnum):
+    """Where the group continues."""
+
+    EARLIEST = "earliest"
+    LATEST = "latest"
+    TIME = "time"
+    OFFSET = "offset"
+
+
+@dataclass(frozen=True, slots=True)
+class NewOffset:
+    topic: str
+    partition: int
+    before: int | None
+    after: int
+
+
+@dataclass(frozen=True, slots=True)
+class ResetPlan:
+    """The preview of a group's new offsets. `notes` say which partitions are missing, and why."""
+
+    group: str
+    offsets: list[NewOffset]
+    notes: list[str]
+
+
+async def plan_reset(
+    visitor: Visitor, group: GroupView, topics: list[str], target: Target, number: int, connect: Connect
+) -> ResetPlan:
+    """The new offsets for `topics`. `number` is the time in milliseconds or the offset, if `target` needs one."""
+    committed = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
+    offsets: list[NewOffset] = []
+    notes: list[str] = []
+    for name in topics:
+        visitor.require(READ_TOPIC, name)
+        topic = visitor.services.metadata.image.topic(name)
+        if topic is None:
+            notes.append(f"Topic {name} no longer exists.")
+            continue
+        client = TopicClient(topic, connect)
+        try:
+            starts = await client.offsets(range(len(topic.partitions)), EARLIEST)
+            ends = await client.offsets(starts, LATEST)
+            at_time = await client.offsets(ends, number) if target is Target.TIME else {}
+        finally:
+            client.close()
+        notes += client.notes
+        for partition, end in sorted(ends.items()):
+            # ListOffsets answers -1 if all messages are older.
+            found = at_time.get(partition, -1)
+            wanted = {
+                Target.EARLIEST: starts[partition],
+                Target.LATEST: end,
+                Target.TIME: end if found < 0 else found,
+                Target.OFFSET: number,
+            }[target]
+            after = min(max(wanted, starts[partition]), end)
+            offsets.append(NewOffset(name, partition, committed.get((name, partition)), after))
+    return ResetPlan(group.group, offsets, notes)
+
+
+async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str], connect: Connect) -> None:
+    """Commit the offsets of a plan. The field `offsets` is JSON: {"orders": {"0": 120, "1": 99}}."""
+    try:
+        wanted = msgspec.json.decode(form.get("offsets", ""), type=dict[str, dict[Partition, Offset]])
+    except msgspec.DecodeError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f'offsets must look like {{"orders": {{"0": 120}}}}: {error}') from None
+    if group.members:
+        members = count_text(len(group.members), "member")
+        raise HttpError(HTTPStatus.CONFLICT, f"group {group.group} has {members}. Stop them first")
+    visitor.require(READ_GROUP, group.group)
+    for name in wanted:
+        visitor.require(READ_TOPIC, name)
+    if group.group_type == SHARE_PROTOCOL:
+        altered = await _send(
+            connect, group, alter_request(group.group, wanted), AlterShareGroupOffsetsResponse, ALTER_OFFSETS_VERSION
+        )
+        check(altered)
+        for altered_topic in altered.responses:
+            for each in altered_topic.partitions:
+                check(each)
+        return
+    topics = []
+    for name, partitions in wanted.items():
+        offsets = [
+            OffsetCommitRequestPartition(partition_index=partition, committed_offset=offset)
+            for partition, offset in partitions.items()
+        ]
+        topics.append(OffsetCommitRequestTopic(name=name, partitions=offsets))
+    request = OffsetCommitRequest(group_id=group.group, topics=topics)
+    response = await _send(connect, group, request, OffsetCommitResponse, OFFSET_COMMIT_VERSION)
+    for topic in response.topics:
+        for partition in topic.partitions:
+            check(partition)
+
+
+async def delete_group(visitor: Visitor, group: GroupView, form: Mapping[str, str], connect: Connect) -> None:
+    visitor.require(DELETE_GROUP, group.group)
+    require_name(form, group.group)
+    request = DeleteGroupsRequest(groups_names=[group.group])
+    response = await _send(connect, group, request, DeleteGroupsResponse, DELETE_GROUPS_VERSION)
+    check(response.results[0])
+
+
+async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, str], connect: Connect) -> None:
+    """Delete the group's offsets of the `topic`. Raises HttpError."""
+    name = form.get("topic", "")
+    visitor.require(DELETE_GROUP, group.group)
+    visitor.require(READ_TOPIC, name)
+    offsets = [each.partition for each in group.partitions if each.topic == name and each.committed_offset is not None]
+    if not offsets:
+        reason = f"group {group.group} has no offsets of a topic {name}, so nothing has changed"
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+    if group.group_type == SHARE_PROTOCOL:
+        shared = DeleteShareGroupOffsetsRequest(
+            group_id=group.group, topics=[DeleteShareGroupOffsetsRequestTopic(topic_name=name)]
+        )
+        answer = await _send(connect, group, shared, DeleteShareGroupOffsetsResponse, DELETE_OFFSETS_VERSION)
+        check(answer)
+        for each in answer.responses:
+            check(each)
+        return
+    partitions = [OffsetDeleteRequestPartition(partition_index=partition) for partition in offsets]
+    request = OffsetDeleteRequest(
+        group_id=group.group, topics=[OffsetDeleteRequestTopic(name=name, partitions=partitions)]
+    )
+    response = await _send(connect, group, request, OffsetDeleteResponse, DELETE_OFFSETS_VERSION)
+    check(response)
+    for topic in response.topics:
+        for partition in topic.partitions:
+            if partition.error_code == ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC:
+                reason = f"group {group.group} reads {name} at the moment. Stop its consumers first"
+                raise HttpError(HTTPStatus.CONFLICT, reason)
+            check(partition)
+
+
+async def _send(connect: Connect, group: GroupView, request: Request, response_type: type[R], version: int) -> R:
+    """Ask the group's coordinator."""
+    peer = connect(group.coordinator, "console")
+    try:
+        return await peer.send(request, response_type, version=version, timeout_ms=TIMEOUT_MS)
+    except PeerUnreachable as error:
+        reason = f"node {group.coordinator}, which coordinates group {group.group}, did not answer: {error}"
+        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None
+    finally:
+        peer.close()

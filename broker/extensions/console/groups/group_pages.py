@@ -1,0 +1,288 @@
+"""The pages about groups as HTML."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from heapq import nlargest
+
+from millstream.broker.extensions.console.groups.group_actions import NewOffset, ResetPlan, Target
+from millstream.broker.extensions.console.groups.group_members import MemberView
+from millstream.broker.extensions.console.groups.group_views import (
+    GROUPS_MAX,
+    GroupList,
+    GroupSummary,
+    GroupView,
+    LagView,
+)
+from millstream.broker.extensions.console.groups.lag_history import LagSample
+from millstream.broker.extensions.console.rendering.charts import chart
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import (
+    REFRESH_S,
+    UNKNOWN,
+    action,
+    deletion,
+    duration,
+    fact_list,
+    filter_field,
+    found_line,
+    labelled,
+    number,
+    number_field,
+    page,
+    select,
+    table,
+    text_field,
+)
+from millstream.broker.groups.common.records import SHARE_PROTOCOL, STREAMS_PROTOCOL
+
+TARGETS = {
+    Target.EARLIEST: "At the first message",
+    Target.LATEST: "At the end: only new messages",
+    Target.TIME: "At a time",
+    Target.OFFSET: "At an offset",
+}
+# Rows of the tables on the page of a group.
+ROWS_MAX = 200
+# What a page says about groups that are not consumer groups.
+GROUP_TYPES = {
+    SHARE_PROTOCOL: join("Share group", element("small", "its members share partitions")),
+    STREAMS_PROTOCOL: "Kafka Streams application",
+}
+
+
+def groups_page(view: GroupList, *, text: str) -> Html:
+    shown = view.groups[:GROUPS_MAX]
+    if shown:
+        results = table(("Group", "State", "#Members", "#Lag", "#Lag in time", "Topics"), map(_group_row, shown))
+    elif text:
+        results = element("p", "No group has this text in its name.", class_="empty")
+    else:
+        results = element("p", "There are no groups yet.", class_="empty")
+    return page(
+        "Groups",
+        element("h1", "Groups"),
+        element("form", filter_field(text, "Filter groups"), class_="bar", role="search", data_live=True),
+        found_line(len(shown), len(view.groups), "group"),
+        element("div", *_notes(view), results, id="results"),
+        section="groups",
+    )
+
+
+def _group_row(group: GroupView) -> Sequence[object]:
+    topics = sorted({each.topic for each in group.partitions})
+    links = [join(", " if place else None, _topic_link(topic)) for place, topic in enumerate(topics[:3])]
+    return (
+        element("a", group.group, href=address("groups", group.group)),
+        _group_state(group),
+        number(len(group.members)),
+        number(group.lag),
+        duration(group.lag_seconds),
+        join(*links, f" and {len(topics) - 3} more" if len(topics) > 3 else None),
+    )
+
+
+def group_lags(groups: Sequence[GroupSummary]) -> Html:
+    """The table of groups and their lag that other pages show."""
+    rows = [
+        (
+            element("a", each.group, href=address("groups", each.group)),
+            number(each.members),
+            number(each.lag),
+            duration(each.lag_seconds),
+        )
+        for each in groups
+    ]
+    return table(("Group", "#Members", "#Lag", "#Lag in time"), rows)
+
+
+def group_page(group: GroupView, view: GroupList, history: Sequence[LagSample], *, can_change: bool) -> Html:
+    times_s = [each.time_s for each in history]
+    return page(
+        group.group,
+        element("p", element("a", "Groups", href="/groups"), class_="path"),
+        element("h1", group.group),
+        element(
+            "div",
+            *_notes(view),
+            fact_list(
+                ("State", _group_state(group)),
+                ("Type", GROUP_TYPES.get(group.group_type, "Consumer group")),
+                ("Members", number(len(group.members))),
+                ("Coordinator", f"Node {group.coordinator}"),
+                *(
+                    [("Queue", element("a", "show", href=address("groups", group.group, "queue")))]
+                    if group.group_type == SHARE_PROTOCOL
+                    else []
+                ),
+            ),
+            element(
+                "div",
+                chart("Lag", times_s, [each.lag for each in history], lambda lag: f"{lag:,.0f}"),
+                chart("Lag in time", times_s, [each.lag_seconds for each in history], duration),
+                class_="charts",
+            ),
+            element(
+                "section",
+                element("h2", "Lag by partition"),
+                _lag_table(group.partitions)
+                if group.partitions
+                else element("p", "This group has not committed any offset.", class_="empty"),
+            ),
+            element(
+                "section",
+                element("h2", "Members"),
+                _members_table(group.members)
+                if group.members
+                else element("p", "No consumer is connected.", class_="empty"),
+            ),
+            id="live",
+            data_refresh=REFRESH_S,
+        ),
+        *_changes(group) if can_change else (),
+        section="groups",
+    )
+
+
+def _lag_table(partitions: Sequence[LagView]) -> Html:
+    """All partitions, or those with the highest lag. Browsers load the table again every few seconds."""
+    shown = partitions
+    if len(partitions) > ROWS_MAX:
+        shown = nlargest(ROWS_MAX, partitions, key=lambda each: each.lag or 0)
+    columns = ("Topic", "#Partition", "#Lag", "#Lag in time", "#Committed", "#End", "Read by")
+    explanation = (
+        "Without a committed offset, all messages of a partition count as lag. "
+        "A consumer with auto.offset.reset=latest skips those that were there when it began."
+    )
+    has_uncommitted = any(each.committed_offset is None and each.lag for each in shown)
+    return join(
+        table(columns, map(_lag_row, shown)),
+        _rest(len(partitions), "partitions with the highest lag"),
+        element("p", explanation, class_="quiet") if has_uncommitted else None,
+    )
+
+
+def _rest(count: int, what: str) -> Html | None:
+    if count <= ROWS_MAX:
+        return None
+    return element("p", f"The {ROWS_MAX} {what}, of {count:,}.", class_="quiet")
+
+
+def _members_table(members: Sequence[MemberView]) -> Html:
+    """The table of a group's members. While the group changes its protocol, it shows which one each member uses."""
+    is_mixed = len({each.protocol for each in members}) > 1
+    rows = []
+    for each in members[:ROWS_MAX]:
+        protocol = (each.protocol,) if is_mixed else ()
+        rows.append((each.client_id, each.host, *protocol, element("code", each.member_id)))
+    columns = ("Client", "Host", *(("Protocol",) if is_mixed else ()), "Member id")
+    return join(table(columns, rows), _rest(len(members), "first members"))
+
+
+def _changes(group: GroupView) -> Iterable[Html]:
+    topics = sorted({each.topic for each in group.partitions})
+    yield element(
+        "details",
+        element("summary", "Change the offsets"),
+        element(
+            "form",
+            labelled("Topic", select("topic", [("", "All"), *((topic, topic) for topic in topics)], "")),
+            labelled("Continue", select("to", [(target.value, text) for target, text in TARGETS.items()], "")),
+            labelled("Time (UTC)", element("input", type="datetime-local", name="time", step="1")),
+            labelled("Offset", number_field("offset")),
+            element("button", "Preview"),
+            action=address("groups", group.group, "reset"),
+            class_="fields",
+        ),
+        class_="action",
+    )
+    if topics:
+        yield action(
+            "Forget a topic",
+            address("groups", group.group, "forget"),
+            element(
+                "p",
+                "The group loses its offsets of this topic, and shows no lag for it any more. This cannot be undone: "
+                "if it reads the topic again, it begins like a new group.",
+                class_="quiet",
+            ),
+            labelled("Type the name of the topic", text_field("topic", required=True, placeholder=topics[0])),
+            button="Forget",
+            is_dangerous=True,
+        )
+    yield deletion(f"Delete {group.group}", address("groups", group.group, "delete"), group.group)
+
+
+def reset_page(plan: ResetPlan, group: GroupView) -> Html:
+    """The preview of new offsets."""
+    offsets: dict[str, dict[str, int]] = {}
+    for each in plan.offsets:
+        offsets.setdefault(each.topic, {})[str(each.partition)] = each.after
+    if group.members:
+        members = "1 member reads" if len(group.members) == 1 else f"{len(group.members)} members read"
+        end = element("p", f"{members} for this group. Stop them first, then change the offsets.", class_="problem")
+    else:
+        end = element(
+            "form",
+            element("input", type="hidden", name="offsets", value=json.dumps(offsets)),
+            element("button", "Change the offsets"),
+            element("a", "Cancel", href=address("groups", plan.group), class_="button"),
+            method="post",
+            action=address("groups", plan.group, "offsets"),
+            class_="bar",
+        )
+    return page(
+        "New offsets",
+        element("p", element("a", plan.group, href=address("groups", plan.group)), class_="path"),
+        element("h1", "New offsets"),
+        *[element("p", note, class_="problem") for note in plan.notes],
+        end,
+        table(("Topic", "#Partition", "#Now", "#New", "What happens"), map(_new_offset_row, plan.offsets[:ROWS_MAX])),
+        _rest(len(plan.offsets), "first partitions"),
+        section="groups",
+    )
+
+
+def _new_offset_row(each: NewOffset) -> Sequence[object]:
+    if each.before is None:
+        effect = "has no offset yet"
+    elif each.after == each.before:
+        effect = "nothing changes"
+    elif each.after < each.before:
+        effect = f"{_messages(each.before - each.after)} read again"
+    else:
+        effect = f"{_messages(each.after - each.before)} skipped"
+    return _topic_link(each.topic), each.partition, number(each.before), number(each.after), effect
+
+
+def _messages(count: int) -> str:
+    return "1 message is" if count == 1 else f"{count:,} messages are"
+
+
+def _lag_row(each: LagView) -> Sequence[object]:
+    offset = each.committed_offset
+    next_message = address("topics", each.topic, partition=each.partition, offset=offset or 0) + "#messages"
+    committed = "none" if offset is None else number(offset)
+    return (
+        _topic_link(each.topic),
+        each.partition,
+        element("strong", number(each.lag)) if each.lag else number(each.lag),
+        duration(each.lag_seconds),
+        element("a", committed, href=next_message, title="Show the next messages of the group"),
+        number(each.end_offset),
+        UNKNOWN if each.member is None else each.member.client_id,
+    )
+
+
+def _group_state(group: GroupView) -> Html:
+    kind = "state good" if group.state == "Stable" else "state"
+    return element("span", group.state, class_=kind)
+
+
+def _topic_link(topic: str) -> Html:
+    return element("a", topic, href=address("topics", topic))
+
+
+def _notes(view: GroupList) -> Iterable[Html]:
+    return [element("p", note, class_="problem") for note in view.notes]

@@ -1,0 +1,323 @@
+"""The groups of all nodes, with their lag in each partition."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
+from itertools import chain
+
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.admin.group_lag import GroupOffsets
+from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
+from millstream.broker.extensions.console.groups.group_members import GroupMembers, MemberView, describe_groups
+from millstream.broker.extensions.console.groups.lag_history import LagHistory
+from millstream.broker.extensions.console.groups.share_offsets import share_offsets
+from millstream.broker.extensions.console.nodes import active_nodes, ask_as, ask_nodes
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.groups.common.records import SHARE_PROTOCOL
+from millstream.broker.network import PeerConnection
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
+from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.committed_offsets import (
+    OffsetFetchRequest,
+    OffsetFetchRequestGroup,
+    OffsetFetchResponse,
+    OffsetFetchResponseGroup,
+)
+from millstream.protocol.messages.groups import ListGroupsRequest, ListGroupsResponse
+
+GROUPS_MAX = 200
+# A larger response would take too long to decode.
+GROUPS_PER_REQUEST = 10
+LAGS_SHOWN = 5
+LIST_GROUPS_VERSION = 4
+# The last version that identifies topics by name.
+OFFSET_FETCH_VERSION = 9
+
+
+@dataclass(frozen=True, slots=True)
+class LagView:
+    """The lag of a group in one partition.
+
+    `end_offset`, `lag` and `lag_seconds` are None if the leader did not answer, or if the partition was deleted.
+    `lag_seconds` is the age of the first message that the group has not committed. `member` reads the partition now.
+    `committed_offset` is None if the group has none. Then all messages of the partition count as its lag.
+
+    In a share group, `committed_offset` is the first unfinished message, and `member` is None if several members read
+    the partition."""
+
+    topic: str
+    partition: int
+    committed_offset: int | None
+    end_offset: int | None
+    lag: int | None
+    lag_seconds: float | None
+    member: MemberView | None
+
+
+@dataclass(frozen=True, slots=True)
+class GroupView:
+    """A group with its members and its lag. `lag_seconds` is the greatest of all partitions, and None if it is unknown.
+
+    `group_type` is "classic", "consumer", "share" or "streams"."""
+
+    group: str
+    state: str
+    coordinator: int
+    members: list[MemberView]
+    partitions: list[LagView]
+    lag: int
+    lag_seconds: float | None
+    group_type: str
+
+
+@dataclass(slots=True)
+class GroupList:
+    """The first `GROUPS_MAX` groups of each node. `notes` say what is missing."""
+
+    groups: list[GroupView] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True, slots=True)
+class GroupSummary:
+    """A group's number of members and total lag. The lags are None if no leader answered."""
+
+    group: str
+    members: int
+    lag: int | None
+    lag_seconds: float | None
+
+
+@dataclass(frozen=True, slots=True)
+class HighestLags:
+    """The groups that are furthest behind."""
+
+    highest_lags: list[GroupSummary]
+
+
+@dataclass(frozen=True, slots=True)
+class TopicGroups:
+    """The groups that read a topic, with their lag there. `notes` say what is missing."""
+
+    groups: list[GroupSummary]
+    notes: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class _Found:
+    coordinator: int
+    described: GroupMembers
+    offsets: GroupOffsets
+
+
+class GroupReader:
+    """Reads groups from all nodes. `history` has the lags that were read."""
+
+    def __init__(self, connect: Connect, slices: Slices, lags: LagReader) -> None:
+        self._connect = connect
+        self._slices = slices
+        self._lags = lags
+        self.history = LagHistory()
+
+    async def read(self, visitor: Visitor, text: str) -> GroupList:
+        """The groups whose names contain `text`, in any case."""
+        notes: list[str] = []
+        found, ends = await self._complete(await self._find(visitor, text, None, notes))
+        return GroupList(await self._views(visitor, found, ends), notes)
+
+    async def highest_lags(self, visitor: Visitor, notes: list[str]) -> HighestLags:
+        """The groups that are furthest behind. Adds to `notes` what is missing."""
+        found, ends = await self._complete(await self._find(visitor, "", None, notes))
+        behind = await self._slices.run(_furthest_behind(found, ends))
+        views = await self._views(visitor, behind, ends)
+        return HighestLags([GroupSummary(each.group, len(each.members), each.lag, each.lag_seconds) for each in views])
+
+    async def of_topic(self, visitor: Visitor, topic: str) -> TopicGroups:
+        notes: list[str] = []
+        found = await self._find(visitor, "", None, notes)
+        offsets = await self._slices.run(_offsets_of_topic(found, topic))
+        lags = await self._lags.measure(*await self._lags.complete(offsets))
+        groups = [
+            GroupSummary(
+                group=lag.offsets.group_id,
+                members=lag.offsets.members,
+                lag=lag.records_of_topic[topic] if lag.records else None,
+                lag_seconds=lag.seconds_max if lag.seconds else None,
+            )
+            for lag in lags
+        ]
+        return TopicGroups(groups, notes)
+
+    async def find(self, visitor: Visitor, name: str) -> tuple[GroupView, GroupList]:
+        """One group, with the notes about it. Raises HttpError if it does not exist."""
+        visitor.require(DESCRIBE_GROUP, name)
+        notes: list[str] = []
+        found = await self._find(visitor, "", name, notes)
+        if not found:
+            raise HttpError(HTTPStatus.NOT_FOUND, ". ".join([f"there is no group {name}", *notes]))
+        [group] = await self._views(visitor, *await self._complete(found[:1]))
+        return group, GroupList([group], notes)
+
+    async def _find(self, visitor: Visitor, text: str, name: str | None, notes: list[str]) -> list[_Found]:
+        """The groups of all nodes, or only the group `name`."""
+
+        async def ask(node_id: int, peer: PeerConnection) -> list[_Found]:
+            names = [name] if name is not None else await group_names(visitor, node_id, peer, text)
+            names = [each for each in names if visitor.may(DESCRIBE_GROUP, each)]
+            if len(names) > GROUPS_MAX:
+                notes.append(f"Only the first {GROUPS_MAX} of {len(names):,} groups of node {node_id} were read.")
+            return await self._describe(visitor, peer, node_id, names[:GROUPS_MAX])
+
+        of_nodes = await ask_nodes(active_nodes(visitor.services), self._connect, ask, "The groups", notes)
+        return sorted((each for found in of_nodes for each in found), key=lambda each: each.offsets.group_id)
+
+    async def _describe(self, visitor: Visitor, peer: PeerConnection, node_id: int, names: list[str]) -> list[_Found]:
+        """The members and offsets of these groups.
+
+        Leaves out groups that another node coordinates, and topics that the visitor may not see."""
+        if not names:
+            return []
+        described = await describe_groups(peer, names)
+        found: list[_Found] = []
+        for name in [name for name, about in described.items() if about.group_type == SHARE_PROTOCOL]:
+            offsets_of_group = await share_offsets(peer, visitor, name, len(described[name].members))
+            found.append(_Found(node_id, described[name], offsets_of_group))
+        names = [name for name, about in described.items() if about.group_type != SHARE_PROTOCOL]
+        for start in range(0, len(names), GROUPS_PER_REQUEST):
+            wanted = names[start : start + GROUPS_PER_REQUEST]
+            offsets = await peer.send(
+                OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=name, topics=None) for name in wanted]),
+                OffsetFetchResponse,
+                version=OFFSET_FETCH_VERSION,
+                timeout_ms=TIMEOUT_MS,
+                slices=self._slices,
+            )
+            for group in offsets.groups:
+                about = described[group.group_id]
+                committed = await self._slices.run(_committed(visitor, group))
+                # After an error, nobody knows which partitions have no offset.
+                topics = frozenset() if group.error_code else await self._slices.run(_assigned_topics(visitor, about))
+                of_group = GroupOffsets(group.group_id, len(about.members), committed, subscribed=topics)
+                found.append(_Found(node_id, about, of_group))
+        return found
+
+    async def _complete(self, found: Sequence[_Found]) -> tuple[list[_Found], dict[TopicPartition, int]]:
+        """Add the partitions without a committed offset, and return the end offsets, too. See `LagReader.complete`."""
+        groups, ends = await self._lags.complete([each.offsets for each in found])
+        return [replace(each, offsets=offsets) for each, offsets in zip(found, groups, strict=True)], ends
+
+    async def _views(
+        self, visitor: Visitor, found: Sequence[_Found], ends: Mapping[TopicPartition, int]
+    ) -> list[GroupView]:
+        lags = await self._lags.measure([each.offsets for each in found], ends)
+        views = []
+        for each, lag in zip(found, lags, strict=True):
+            view = await self._slices.run(_view(each, lag, ends))
+            self.history.add(visitor.principal, view.group, view.lag, view.lag_seconds)
+            views.append(view)
+        return views
+
+
+async def group_names(visitor: Visitor, node_id: int, peer: PeerConnection, text: str = "") -> list[str]:
+    """The groups of a node whose names contain `text`, in any case."""
+    request = ListGroupsRequest()
+    response = await ask_as(visitor, node_id, peer, request, ListGroupsResponse, LIST_GROUPS_VERSION)
+    return sorted(group.group_id for group in response.groups if text.lower() in group.group_id.lower())
+
+
+def _committed(visitor: Visitor, group: OffsetFetchResponseGroup) -> Steps[dict[TopicPartition, int]]:
+    committed = {}
+    for topic in group.topics:
+        is_visible = visitor.may(DESCRIBE_TOPIC, topic.name)
+        for partition in topic.partitions:
+            if is_visible and partition.committed_offset >= 0:
+                committed[topic.name, partition.partition_index] = partition.committed_offset
+            yield
+    return committed
+
+
+def _assigned_topics(visitor: Visitor, group: GroupMembers) -> Steps[frozenset[str]]:
+    topics = set()
+    for _, assigned in group.members:
+        topics |= {topic for topic, _ in assigned}
+        yield
+    visible = []
+    for topic in topics:
+        if visitor.may(DESCRIBE_TOPIC, topic):
+            visible.append(topic)
+        yield
+    return frozenset(visible)
+
+
+def _offsets_of_topic(found: Sequence[_Found], topic: str) -> Steps[list[GroupOffsets]]:
+    """The groups that read the topic, without their other topics."""
+    groups = []
+    for each in found:
+        committed = {}
+        for key, offset in each.offsets.committed.items():
+            if key[0] == topic:
+                committed[key] = offset
+            yield
+        uncommitted = {key: offset for key, offset in each.offsets.uncommitted.items() if key[0] == topic}
+        subscribed = each.offsets.subscribed & {topic}
+        if committed or uncommitted or subscribed:
+            groups.append(replace(each.offsets, committed=committed, uncommitted=uncommitted, subscribed=subscribed))
+    return groups
+
+
+def _furthest_behind(found: Sequence[_Found], ends: Mapping[TopicPartition, int]) -> Steps[list[_Found]]:
+    behind = []
+    for each in found:
+        total = 0
+        for _, lag in each.offsets.lags(ends):
+            total += lag
+            yield
+        if total:
+            behind.append((total, each))
+    behind.sort(key=lambda pair: pair[0], reverse=True)
+    return [each for _, each in behind[:LAGS_SHOWN]]
+
+
+def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> Steps[GroupView]:
+    members = []
+    readers: dict[TopicPartition, MemberView] = {}
+    readers_of: Counter[TopicPartition] = Counter()
+    for member, assigned in found.described.members:
+        members.append(member)
+        readers |= dict.fromkeys(assigned, member)
+        readers_of.update(assigned)
+        yield
+    partitions = []
+    for key in chain(found.offsets.committed, found.offsets.uncommitted):
+        yield
+        offset = found.offsets.committed.get(key)
+        if offset is None and lag.records.get(key) == 0 and key not in readers:
+            continue
+        partitions.append(
+            LagView(
+                topic=key[0],
+                partition=key[1],
+                committed_offset=offset,
+                end_offset=ends.get(key),
+                lag=lag.records.get(key),
+                lag_seconds=lag.seconds.get(key),
+                member=readers[key] if readers_of[key] == 1 else None,
+            )
+        )
+    # This is fast, because they are nearly in this order already.
+    partitions.sort(key=lambda each: (each.topic, each.partition))
+    return GroupView(
+        group=found.offsets.group_id,
+        state=found.described.state,
+        coordinator=found.coordinator,
+        members=members,
+        partitions=partitions,
+        lag=lag.records_of_topic.total(),
+        lag_seconds=lag.seconds_max if lag.seconds else None,
+        group_type=found.described.group_type,
+    )

@@ -1,0 +1,1 @@
+"""The messages of a topic: search, live view, downloads and sending."""

@@ -1,0 +1,231 @@
+"""What a search for messages looks for.
+
+| `find_in` | a message is found if |
+|---|---|
+| anywhere, key, value, headers | that part contains the text; A to Z in any case |
+| regex | its key, value or headers have a part that matches this regular expression |
+| field | its value has this field with this value: `customer.id=42`, `items[0].name=pen` |
+
+Text and regular expressions match the bytes as they are, and also without the escapes of JSON.
+
+Fields can also be compared with `!=`, `<`, `<=`, `>`, `>=`, and `~` for a regular expression. A field alone only has to
+exist. `items[].name` is that of any element. With `&&` between them, all comparisons must be true:
+`total>50 && status!=paid`. Fields are found in JSON, and in values that a schema of the registry decodes. A path
+can leave out the names of the branches of unions.
+"""
+
+from __future__ import annotations
+
+import operator
+import re
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any
+
+import msgspec
+
+from millstream.broker.client.exact_json import read_exactly
+from millstream.broker.extensions.console.messages.expressions import Expression
+from millstream.broker.extensions.console.messages.json_escapes import readings
+from millstream.broker.extensions.schemas.value_decoding import Schemas
+from millstream.broker.extensions.schemas.value_framing import framed
+from millstream.protocol.records import Record
+
+_COMPARISON = re.compile(r"(!=|<=|>=|==?|<|>|~)")
+_STEP = re.compile(r"\[(\d{0,9})\]|\.?([^.\[\]]+)")
+_INTEGER = re.compile(r"0|-?[1-9][0-9]{0,19}")
+
+Selector = Callable[[Iterable[Record]], list[Record]]
+
+
+class Place(StrEnum):
+    ANYWHERE = "anywhere"
+    KEY = "key"
+    VALUE = "value"
+    HEADERS = "headers"
+    REGEX = "regex"
+    FIELD = "field"
+
+
+@dataclass(frozen=True, slots=True)
+class Condition:
+    text: str
+    place: Place = Place.ANYWHERE
+
+    @property
+    def needs_schemas(self) -> bool:
+        return self.place is Place.FIELD
+
+    def selector(self, schemas: Schemas) -> Selector:
+        """A function that returns the records which meet the condition. Use both on a worker thread.
+
+        Both raise KafkaError if a regular expression is invalid or takes too long."""
+        if self.place is Place.FIELD:
+            comparisons = [_Comparison.parse(part) for part in self.text.split("&&")]
+            return lambda records: _with_fields(records, comparisons, schemas)
+        if self.place is Place.REGEX:
+            expression = Expression(self.text)
+            return _with_part(_anywhere, lambda part: expression.is_in(part.decode("utf-8", "replace")))
+        wanted = self.text.encode("utf-8", "surrogateescape").lower()
+        return _with_part(_PARTS[self.place], lambda part: wanted in part.lower())
+
+
+def _with_part(parts: Callable[[Record], Iterable[bytes | None]], is_wanted: Callable[[bytes], bool]) -> Selector:
+    def is_in(part: bytes | None) -> bool:
+        if part is None:
+            return False
+        return any(map(is_wanted, readings(part))) if b"\\" in part else is_wanted(part)
+
+    return lambda records: [record for record in records if any(map(is_in, parts(record)))]
+
+
+def _headers(record: Record) -> Iterator[bytes | None]:
+    for name, value in record.headers:
+        yield name.encode("utf-8", "surrogateescape")
+        yield value
+
+
+def _anywhere(record: Record) -> Iterator[bytes | None]:
+    yield record.value
+    yield record.key
+    yield from _headers(record)
+
+
+_PARTS: dict[Place, Callable[[Record], Iterable[bytes | None]]] = {
+    Place.ANYWHERE: _anywhere,
+    Place.KEY: lambda record: (record.key,),
+    Place.VALUE: lambda record: (record.value,),
+    Place.HEADERS: _headers,
+}
+
+
+def _with_fields(records: Iterable[Record], wanted: list[_Comparison], schemas: Schemas) -> list[Record]:
+    names = [step.encode() for each in wanted for step in each.steps if isinstance(step, str)]
+    found = []
+    for record in records:
+        value = record.value
+        named = framed(value, record.headers, "value")
+        decoder = None if named is None else schemas.get(named.schema)
+        try:
+            if named is not None and decoder is not None:
+                reading = decoder.read(named.payload)
+                documents = [_document(text) for text in (reading.unnamed, reading.text) if text is not None]
+            # Most values without the field need not be decoded. Its name can have escapes.
+            elif value is not None and (b"\\" in value or all(name in value for name in names)):
+                documents = [_document(value.decode())]
+            else:
+                continue
+        except (ValueError, msgspec.DecodeError, RecursionError):
+            continue
+        if all(each.is_true(documents) for each in wanted):
+            found.append(record)
+    return found
+
+
+def _document(text: str) -> object:
+    try:
+        return msgspec.json.decode(text)
+    except msgspec.DecodeError:
+        return read_exactly(text)  # slower, but it accepts NaN and half of a surrogate pair
+
+
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    """The values at the path `steps` are compared with `wanted`. One of them has to match."""
+
+    steps: list[str | int | None]
+    matches: Callable[[object, str], bool]
+    wanted: str
+
+    @classmethod
+    def parse(cls, text: str) -> _Comparison:
+        path, sign, wanted = (*_COMPARISON.split(text, maxsplit=1), "", "")[:3]
+        steps = [_step(found) for found in _STEP.finditer(path.strip().removeprefix("$"))]
+        return cls(steps, _has_part(Expression(wanted.strip())) if sign == "~" else _MATCHES[sign], wanted.strip())
+
+    def is_true(self, documents: list[object]) -> bool:
+        """Whether the comparison holds. `documents` are forms of one value. The first one that has the path counts."""
+        for document in documents:
+            if values := _at(document, self.steps):
+                return any(self.matches(each, self.wanted) for each in values)
+        return False
+
+
+def _step(found: re.Match[str]) -> str | int | None:
+    """The name of a field, the index of an element, or None for every element."""
+    if found[2] is not None:
+        return found[2].strip()
+    return int(found[1]) if found[1] else None
+
+
+def _at(document: object, steps: list[str | int | None]) -> list[object]:
+    """The values at the path."""
+    values = [document]
+    for step in steps:
+        if isinstance(step, str):
+            values = [value[step] for value in values if isinstance(value, dict) and step in value]
+        elif step is None:
+            values = [each for value in values if isinstance(value, list) for each in value]
+        else:
+            values = [value[step] for value in values if isinstance(value, list) and step < len(value)]
+    return values
+
+
+def _is_equal(value: object, wanted: str) -> bool:
+    if isinstance(value, str):
+        return value in (wanted.strip('"'), _unquoted(wanted))
+    try:
+        other = msgspec.json.decode(wanted)
+    except msgspec.DecodeError:
+        return False
+    # In Python, True equals 1.
+    return isinstance(value, bool) is isinstance(other, bool) and value == other
+
+
+def _unquoted(wanted: str) -> str:
+    """A text in quotation marks can have the escapes of JSON, as a copy from a message has."""
+    if "\\" in wanted:
+        with suppress(msgspec.DecodeError):
+            return msgspec.json.decode(wanted, type=str)
+    return wanted.strip('"')
+
+
+def _has_part(expression: Expression) -> Callable[[object, str], bool]:
+    def matches(value: object, _: str) -> bool:
+        if isinstance(value, int | float):
+            value = msgspec.json.encode(value).decode()
+        return isinstance(value, str) and expression.is_in(value)
+
+    return matches
+
+
+def _ordered(compare: Callable[[Any, Any], bool]) -> Callable[[object, str], bool]:
+    """Numbers are compared as numbers. Text is compared by its letters, which is right for times such as 2026-01-31.
+
+    Protobuf's JSON has 64-bit integers as text, so two integers are compared as numbers in any case."""
+
+    def matches(value: object, wanted: str) -> bool:
+        if isinstance(value, str):
+            if _INTEGER.fullmatch(value) and _INTEGER.fullmatch(wanted):
+                return compare(int(value), int(wanted))
+            return compare(value, _unquoted(wanted))
+        try:
+            return not isinstance(value, bool) and isinstance(value, int | float) and compare(value, float(wanted))
+        except ValueError:
+            return False
+
+    return matches
+
+
+_MATCHES: dict[str, Callable[[object, str], bool]] = {
+    "": lambda value, wanted: True,
+    "=": _is_equal,
+    "==": _is_equal,
+    "!=": lambda value, wanted: not _is_equal(value, wanted),
+    "<": _ordered(operator.lt),
+    "<=": _ordered(operator.le),
+    ">": _ordered(operator.gt),
+    ">=": _ordered(operator.ge),
+}

@@ -1,0 +1,78 @@
+"""The messages of a page as a file: JSON lines, or CSV for a spreadsheet.
+
+The JSON lines are those of `millstream consume --json`, so `millstream produce` and the console can import them.
+
+Spreadsheets execute cells that begin with `=`, `+`, `-` or `@`. Some also divide a line at semicolons and tabs. So an
+apostrophe comes before such a character, unless the cell is a number. JSON lines have the unchanged text.
+"""
+
+from __future__ import annotations
+
+import csv
+import io
+import re
+from collections.abc import Callable, Sequence
+
+from millstream.broker.client.record_objects import Decoded, record_line
+from millstream.broker.extensions.console.messages.contents import Content, Format
+from millstream.broker.extensions.console.messages.message_section import time_text
+from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
+
+CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
+# Without it, Excel does not read UTF-8.
+BYTE_ORDER_MARK = "\ufeff"
+_NUMBER = re.compile(r"[+-]?\d+([.,]\d+)?", re.ASCII)
+# Matches where a formula could begin. It includes the wide forms of =+-@, which Excel takes for the same.
+_FORMULA = re.compile(r"""(^|[;\t\r\n])(["'\s]*)(?=[=+\-@＝＋－＠])""")
+_LINE_BREAK = re.compile(r"[\r\n][ \t\r\n]*")
+_DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
+
+
+def json_lines(topic: str, messages: Sequence[Message]) -> bytes:
+    """In the order of the log, so that an import ends with the same last value for each key."""
+    ordered = sorted(messages, key=lambda each: (each.partition, each.offset))
+    # A surrogate stands for a byte in the name of a header that is not UTF-8. It becomes an escape of JSON.
+    return "".join([_json_line(topic, each) for each in ordered]).encode("utf-8", "backslashreplace")
+
+
+def _json_line(topic: str, message: Message) -> str:
+    assert isinstance(message, CompleteMessage)
+    decoded = {
+        side: Decoded(content.schema, content.text)
+        for side, content in (("key", message.key), ("value", message.value))
+        if content.schema is not None and content.text is not None
+    }
+    return record_line(topic, message.partition, message.record, lambda _, side: decoded.get(side)) + "\n"
+
+
+def _one_line(document: str) -> str:
+    """JSON in one line. Strings in JSON have no line breaks, so all line breaks are only indentation."""
+    return _LINE_BREAK.sub(" ", document)
+
+
+def spreadsheet(topic: str, messages: Sequence[Message]) -> bytes:
+    text = io.StringIO(newline="")
+    writer = csv.writer(text, quoting=csv.QUOTE_ALL)
+    writer.writerow(CSV_COLUMNS)
+    for each in messages:
+        headers = "\n".join([f"{name}: {content.text or ''}" for name, content in each.headers])
+        time = time_text(each.timestamp_ms)
+        writer.writerow([each.partition, each.offset, time, _cell(each.key), _cell(each.value), harmless(headers)])
+    return (BYTE_ORDER_MARK + text.getvalue()).encode("utf-8", "replace")
+
+
+def _cell(content: Content) -> str:
+    text = content.text or ""
+    return harmless(_one_line(text) if content.format in _DOCUMENTS else text)
+
+
+def harmless(text: str) -> str:
+    """`text` for a cell that no spreadsheet executes."""
+    return text if _NUMBER.fullmatch(text) else _FORMULA.sub(r"\1'\2", text)
+
+
+# By the value of the parameter `type`: the writer, the media type and the end of the file's name.
+FILES: dict[str, tuple[Callable[[str, Sequence[Message]], bytes], str, str]] = {
+    "json": (json_lines, "application/x-ndjson", "jsonl"),
+    "csv": (spreadsheet, "text/csv; charset=utf-8", "csv"),
+}

@@ -1,0 +1,329 @@
+"""The messages of a topic as HTML: the search, the list and one message."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from datetime import UTC, datetime, timedelta
+
+from millstream.broker.extensions.console.cluster.cluster_views import TopicDetails
+from millstream.broker.extensions.console.messages.condition import Place
+from millstream.broker.extensions.console.messages.contents import CHOICES, Content, Format
+from millstream.broker.extensions.console.messages.found_records import Transaction
+from millstream.broker.extensions.console.messages.messages import Message, MessageQuery, Messages, positions_text
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import (
+    UNKNOWN,
+    action,
+    labelled,
+    number_field,
+    partition_field,
+    select,
+    size,
+    text_field,
+)
+from millstream.broker.text import count_text
+
+COLUMNS = ("Time (UTC)", "Partition:offset", "Key", "Value")
+COUNTS = (10, 25, 50, 100, 200)
+PREVIEW_CHARACTERS = 400
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+FORMAT_NAMES = {
+    Format.AUTO: "Automatic",
+    Format.JSON: "JSON",
+    Format.TEXT: "Text",
+    Format.HEX: "Hexadecimal",
+    Format.AVRO: "Avro",
+    Format.PROTOBUF: "Protobuf",
+}
+PLACE_NAMES = {
+    Place.ANYWHERE: "Anywhere",
+    Place.KEY: "In the key",
+    Place.VALUE: "In the value",
+    Place.HEADERS: "In headers",
+    Place.FIELD: "JSON: customer.id=42 && total>50",
+    Place.REGEX: "Regular expression: order-[0-9]+",
+}
+# The name of each state, and what it means.
+TRANSACTIONS = {
+    Transaction.OPEN: (
+        "not committed yet",
+        "Its transaction, or an earlier one, is open. Consumers with read_committed wait for its end.",
+    ),
+    Transaction.ABORTED: ("aborted", "Its transaction was aborted. Consumers with read_committed do not get it."),
+}
+# How others name the fields of a value.
+_OF_OTHER_CONSOLES = re.compile(r"(?:record\.|message\.)?value\.|payload\.")
+_INSIDE_BRACKETS = re.compile(r"(?<=[{\[])\s+|\s+(?=[}\]])")
+
+
+def messages_section(
+    view: TopicDetails, messages: Messages, query: MessageQuery, time: str, *, can_change: bool
+) -> Html:
+    name = view.summary.name
+    found = messages.messages
+    rows = [message_row(name, message, query) for message in found]
+    steps = list(_steps(name, messages, query))
+    return element(
+        "section",
+        element(
+            "div",
+            element("h2", "Messages"),
+            element("a", "Send a message", href=address("topics", name, "send"), class_="button")
+            if can_change
+            else None,
+            class_="heading",
+        ),
+        _form(view, query, time),
+        *[element("p", note, class_="problem") for note in messages.notes],
+        element(
+            "div",
+            element("p", _summary(messages, query), class_="quiet", role="status", id="summary"),
+            _follow(name, query, messages.end) if messages.end and query.is_newest and not query.before else None,
+            element("nav", *steps, aria_label="More messages", class_="steps") if steps else None,
+            class_="above",
+        ),
+        element(
+            "div",
+            element("div", *[element("span", name) for name in COLUMNS], class_="columns"),
+            element("div", *rows or [element("p", _why_empty(view, messages, query), class_="empty")], id="list"),
+            class_="messages",
+        ),
+        element("nav", *steps, aria_label="More messages, again", class_="steps below")
+        if steps and len(found) > COUNTS[0]
+        else None,
+        _downloads(name, messages, query) if found else None,
+        _copying(name, found[0]) if can_change and found and query.count == 1 else None,
+        id="messages",
+    )
+
+
+def _follow(topic: str, query: MessageQuery, end: str) -> Html:
+    """The button "Follow new messages". The script shows it, and adds newly written messages to the list."""
+    events = address("topics", topic, "events", **parameters(query), since=end)
+    return element("button", "Follow new messages", type="button", id="follow", data_events=events, hidden=True)
+
+
+def _downloads(topic: str, messages: Messages, query: MessageQuery) -> Html:
+    """Links to the messages of this page, also when there are newer ones meanwhile."""
+    before = positions_text(query.before) or messages.end
+    position = (
+        {"before": before}
+        if query.is_newest
+        else {"offset": query.offset, "time": query.time_ms, "since": positions_text(query.since)}
+    )
+    links = [
+        element("a", text, href=address("topics", topic, "download", type=kind, **position, **parameters(query)))
+        for kind, text in (("json", "JSON lines"), ("csv", "CSV"))
+    ]
+    return element("p", "Download these messages: ", links[0], " or ", links[1], class_="quiet")
+
+
+def _copying(topic: str, message: Message) -> Html:
+    source = address("topics", topic, "send", partition=message.partition, offset=message.offset)
+    return action(
+        "Send this message again",
+        address("topics", topic, "copies"),
+        element(
+            "p",
+            "The copy has the same key, value and headers, and the present time. You can also ",
+            element("a", "change it first", href=source),
+            ".",
+            class_="quiet",
+        ),
+        element("input", type="hidden", name="partition", value=message.partition),
+        element("input", type="hidden", name="offset", value=message.offset),
+        labelled("To topic", text_field("to", value=topic, required=True)),
+        button="Send",
+    )
+
+
+def _why_empty(view: TopicDetails, messages: Messages, query: MessageQuery) -> str:
+    # A follower learns a moment later that there are messages.
+    if view.summary.records == 0 and not messages.examined:
+        return "This topic has no messages."
+    if not messages.end:
+        return "The messages were not read."
+    if query.condition is None:
+        return "There are no messages here."
+    if query.condition.place is Place.FIELD and (prefix := _OF_OTHER_CONSOLES.match(query.condition.text)):
+        return f"Nothing was found here. Fields of the value are named without {prefix[0]}"
+    return "Nothing was found here."
+
+
+def _summary(messages: Messages, query: MessageQuery) -> str:
+    if not messages.end:
+        return ""  # nothing was read
+    order = "Newest first" if query.is_newest else "Oldest first"
+    if query.condition is None:
+        return f"{order}." if messages.messages else ""
+    summary = f"{order}. Searched {count_text(messages.examined, 'message')}"
+    if messages.reached_ms is not None:
+        summary += f", {'back' if query.is_newest else 'up'} to {time_text(messages.reached_ms)} UTC"
+    return summary + "."
+
+
+def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
+    chosen = "" if query.partition is None else str(query.partition)
+    offset = "" if query.offset is None else str(query.offset)
+    counts = sorted({*COUNTS, query.count})
+    condition = query.condition
+    return element(
+        "form",
+        element(
+            "div",
+            element(
+                "input",
+                type="search",
+                name="find",
+                value="" if condition is None else condition.text,
+                placeholder="Search messages",
+                aria_label="Search messages",
+                autocomplete="off",
+            ),
+            select(
+                "find_in",
+                [(place.value, name) for place, name in PLACE_NAMES.items()],
+                (Place.ANYWHERE if condition is None else condition.place).value,
+                label="Where to search",
+            ),
+            element("button", "Show"),
+            element("a", "Newest", href=address("topics", view.summary.name, **parameters(query)), class_="button"),
+            class_="bar search",
+        ),
+        # On a phone, this element unfolds the fields after it. They are not inside, because wider screens always show
+        # them.
+        element("details", element("summary", _options_text(query, time)), class_="more options"),
+        element(
+            "div",
+            labelled("Partition", partition_field(view.summary.partitions, "All", chosen)),
+            labelled("From offset", number_field("offset", value=offset)),
+            labelled("From time (UTC)", element("input", type="datetime-local", name="time", value=time, step="1")),
+            labelled(
+                "Show as", select("as", [(each.value, FORMAT_NAMES[each]) for each in CHOICES], query.format.value)
+            ),
+            labelled("Messages", select("count", [(str(each), str(each)) for each in counts], str(query.count))),
+            element(
+                "label",
+                element("input", type="checkbox", name="committed", value="true", checked=query.is_committed_only),
+                "Committed only",
+                class_="check",
+            ),
+            class_="bar",
+        ),
+    )
+
+
+def _options_text(query: MessageQuery, time: str) -> str:
+    """Names the options that leave out messages or change them, so that none of them is hidden."""
+    chosen = {
+        f"partition {query.partition}": query.partition is not None,
+        f"from offset {query.offset}": query.offset is not None,
+        f"from {time}": bool(time),
+        f"as {FORMAT_NAMES[query.format]}": query.format is not Format.AUTO,
+        "committed only": query.is_committed_only,
+    }
+    names = ", ".join([name for name, is_chosen in chosen.items() if is_chosen])
+    return f"Options: {names}" if names else "Options"
+
+
+def _steps(topic: str, messages: Messages, query: MessageQuery) -> Iterable[Html]:
+    """Links to the messages before and after those of this page."""
+
+    def link(text: str, **position: str) -> Html:
+        return element("a", text, href=address("topics", topic, **position, **parameters(query)) + "#messages")
+
+    is_search = query.condition is not None
+    if messages.older:
+        yield link("← Search older messages" if is_search else "← Older", before=messages.older)
+    if messages.newer:
+        yield link("Search newer messages →" if is_search else "Newer →", since=messages.newer)
+
+
+def parameters(query: MessageQuery) -> dict[str, object]:
+    """The parameters that links to other messages keep."""
+    condition = query.condition
+    return {
+        "partition": query.partition,
+        "as": query.format.value,
+        "count": query.count,
+        "find": None if condition is None else condition.text,
+        "find_in": None if condition is None else condition.place.value,
+        "committed": "true" if query.is_committed_only else None,
+    }
+
+
+def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
+    value = message.value
+    state, meaning = (None, None) if message.transaction is None else TRANSACTIONS[message.transaction]
+    single = address(
+        "topics", topic, partition=message.partition, offset=message.offset, count=1, **{"as": query.format.value}
+    )
+    headers = [
+        element("div", element("dt", name), element("dd", content_text(content))) for name, content in message.headers
+    ]
+    return element(
+        "details",
+        element(
+            "summary",
+            element("span", time_text(message.timestamp_ms), class_="time"),
+            element("span", f"{message.partition}:{message.offset}", class_="place", title="partition:offset"),
+            element("span", short_text(message.key, UNKNOWN), class_="key", title="key"),
+            element(
+                "span",
+                None if state is None else element("span", state, class_="state", title=meaning),
+                short_text(value, "null"),
+                class_="null" if value.text is None else "value",
+            ),
+        ),
+        element(
+            "div",
+            element(
+                "dl",
+                element("div", element("dt", "Partition"), element("dd", message.partition)),
+                element("div", element("dt", "Offset"), element("dd", message.offset)),
+                element("div", element("dt", "Key"), element("dd", content_text(message.key))),
+            ),
+            None if state is None else element("p", element("span", state, class_="state"), " ", meaning),
+            element("h3", "Headers") if headers else None,
+            element("dl", *headers) if headers else None,
+            element("h3", "Value ", element("small", _about(value))),
+            content_text(value),
+            element("p", element("a", "Only this message, in full", href=single + "#messages"))
+            if query.count != 1
+            else None,
+            class_="message",
+        ),
+        open=query.count == 1,
+    )
+
+
+def short_text(content: Content, null: str) -> str:
+    """The beginning in one line, without the line breaks that make JSON readable."""
+    if content.text is None:
+        return null
+    shown = " ".join(_INSIDE_BRACKETS.sub("", content.text[:PREVIEW_CHARACTERS]).split()) or "(empty)"
+    return f"{shown} …" if len(content.text) > PREVIEW_CHARACTERS else shown
+
+
+def _about(content: Content) -> str:
+    if content.text is None:
+        return ""
+    beginning = ", only the beginning" if content.is_truncated else ""
+    schema = "" if content.schema is None else f", schema {content.schema}"
+    return f"{FORMAT_NAMES[content.format]}{schema}, {size(content.size)}{beginning}"
+
+
+def content_text(content: Content) -> Html:
+    if content.text is None:
+        return element("span", "null", class_="null")
+    return element("pre", content.text or "(empty)", tabindex="0", title=content.note)
+
+
+def time_text(milliseconds: int) -> str:
+    """The year 10,000 and later are possible in a record, but not in `datetime`."""
+    try:
+        moment = EPOCH + timedelta(milliseconds=milliseconds)
+    except OverflowError:
+        return f"{milliseconds} ms"
+    return "no time" if milliseconds < 0 else moment.isoformat(" ", "milliseconds").removesuffix("+00:00")

@@ -1,0 +1,397 @@
+"""Reads messages of a topic: the newest ones, or those from an offset or a time on.
+
+Messages of several partitions are in the order of their times. The partition that can have the next message in this
+order is read further, in small steps. Reading ends when enough messages are found, when the page has read `BYTES_MAX`
+or taken too long, or when the browser has left. The result says where the next page goes on.
+
+Records of open and aborted transactions are marked, or left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from http import HTTPStatus
+from math import inf
+
+from millstream.broker.extensions.console.messages.condition import Condition
+from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
+from millstream.broker.extensions.console.messages.found_records import (
+    Fetched,
+    FoundRecord,
+    Part,
+    Selection,
+    Transaction,
+    find_records,
+)
+from millstream.broker.extensions.console.messages.topic_client import EARLIEST, QuotaWait, TopicClient
+from millstream.broker.extensions.schemas.value_decoding import Reasons, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.value_framing import SchemaName, schema_names
+from millstream.broker.metadata import TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.partition import IsolationLevel
+from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.text import size_text
+from millstream.protocol.records import Record
+
+MESSAGES_MAX = 200
+PARTITIONS_MAX = 50
+# How much one page reads, without and with a search.
+BYTES_MAX = 8 * 1024 * 1024
+SEARCH_BYTES_MAX = 64 * 1024 * 1024
+# A page is only useful with all of its messages, but a search can go on with the next page.
+SECONDS_MAX = 10.0
+SEARCH_SECONDS_MAX = 3.0
+# Keys and values in a download, which needs several times as much memory.
+DOWNLOAD_BYTES_MAX = 16 * 1024 * 1024
+# How much of a value is shown: in a list of messages, and for a single message.
+CHARACTERS_IN_LIST = 4_000
+CHARACTERS_MAX = 1_000_000
+# The newest messages are found in ranges from the end backwards. They grow, because compaction leaves gaps.
+RANGE_GROWTH = 4
+RANGE_BYTES = 512 * 1024
+
+# Offsets by partition.
+Positions = Mapping[int, int]
+
+
+@dataclass(frozen=True, slots=True)
+class MessageQuery:
+    """Which messages a page shows. `partition` is None for all partitions.
+
+    The newest messages below the offsets `before` come first. With `offset`, `time_ms` or `since`, the oldest ones from
+    there on come first."""
+
+    partition: int | None = None
+    offset: int | None = None
+    time_ms: int | None = None
+    since: Positions = field(default_factory=dict)
+    before: Positions = field(default_factory=dict)
+    count: int = 25
+    format: Format = Format.AUTO
+    condition: Condition | None = None
+    is_committed_only: bool = False
+    # A download has complete values, not only their beginning.
+    is_download: bool = False
+
+    @property
+    def is_newest(self) -> bool:
+        return self.offset is None and self.time_ms is None and not self.since
+
+    @property
+    def isolation(self) -> IsolationLevel:
+        return IsolationLevel.READ_COMMITTED if self.is_committed_only else IsolationLevel.READ_UNCOMMITTED
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """One message as the page shows it.
+
+    `transaction` is None if the message is committed, or was written without a transaction."""
+
+    partition: int
+    offset: int
+    timestamp_ms: int
+    transaction: Transaction | None
+    key: Content
+    value: Content
+    headers: list[tuple[str, Content]]
+
+
+@dataclass(frozen=True, slots=True)
+class CompleteMessage(Message):
+    """A message of a download, with its bytes."""
+
+    record: Record
+
+
+@dataclass(slots=True)
+class Messages:
+    """One page of messages.
+
+    `notes` say what could not be read, and why. `examined` counts the messages that were read, and `reached_ms` is the
+    time of the last one.
+
+    `older` and `newer` are the values of `before` and `since` for the pages next to this one. Empty if there are no
+    such messages. `end` is the value of `since` for messages that are written after this page."""
+
+    messages: list[Message] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+    examined: int = 0
+    reached_ms: int | None = None
+    older: str = ""
+    newer: str = ""
+    end: str = ""
+    # Partitions of which messages may be missing. `notes` say why.
+    unread_partitions: list[int] = field(default_factory=list)
+
+
+@dataclass(slots=True)
+class _Scan:
+    """How far one partition was read. All messages from `low` to `high` were examined. `found` has those that meet the
+    condition, in the order of the page. `start` and `end` are the ends of the log."""
+
+    partition: int
+    start: int
+    end: int
+    low: int
+    high: int
+    found: deque[FoundRecord] = field(default_factory=deque)
+    # The timestamp of the message that was examined last.
+    reached_ms: int | None = None
+    range_length: int = 1
+    is_lost: bool = False
+
+
+def positions_text(positions: Positions) -> str:
+    """For example `0:120,1:99`."""
+    return ",".join([f"{partition}:{offset}" for partition, offset in sorted(positions.items())])
+
+
+async def read_messages(
+    topic: TopicImage,
+    query: MessageQuery,
+    connect: Connect,
+    has_client_left: Callable[[], bool],
+    schemas: SchemaCache,
+    quota_wait_ms: QuotaWait = lambda _: 0,
+) -> Messages:
+    client = TopicClient(topic, connect, quota_wait_ms)
+    try:
+        reading = _Reading(client, query, has_client_left, schemas)
+        await reading.begin(topic)
+        await reading.run()
+    finally:
+        client.close()
+    shown = reading.merge()
+    size_bytes = sum([len(each.record.key or b"") + len(each.record.value or b"") for each in shown])
+    if query.is_download and size_bytes > DOWNLOAD_BYTES_MAX:
+        reason = f"these messages have {size_text(size_bytes)}. Show fewer of them, and download those"
+        raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, reason)
+    known = await schemas.load(schema_names(each.record for each in shown))
+    return await asyncio.to_thread(reading.result, shown, known)
+
+
+async def read_record(topic: TopicImage, partition: int, offset: int, connect: Connect) -> Record | None:
+    """The record at `offset`. None if it is gone, or if the partition cannot be read."""
+    client = TopicClient(topic, connect)
+    try:
+        fetched = await client.fetch(partition, offset)
+    finally:
+        client.close()
+    part = await asyncio.to_thread(find_records, fetched or Fetched(b""), partition, offset, offset + 1, Selection())
+    return part.found[0].record if part.found else None
+
+
+class _Reading:
+    def __init__(
+        self, client: TopicClient, query: MessageQuery, has_client_left: Callable[[], bool], schemas: SchemaCache
+    ) -> None:
+        self._client = client
+        self._query = query
+        self._search = Search(query, schemas)
+        is_search = query.condition is not None
+        # Only a search stops when the client closes its side of the connection: some clients do so and still read.
+        self._has_client_left = has_client_left if is_search else lambda: False
+        self._bytes_left = SEARCH_BYTES_MAX if is_search else BYTES_MAX
+        self._clock = asyncio.get_running_loop().time
+        self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if is_search else SECONDS_MAX)
+        self._scans: list[_Scan] = []
+        # Partitions without a scan, because nobody says where they begin and end.
+        self._unknown: list[int] = []
+        self._examined = 0
+        self._is_cut = False
+
+    async def begin(self, topic: TopicImage) -> None:
+        """Find the offsets where each partition begins."""
+        query, client = self._query, self._client
+        chosen = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
+        starts = await client.offsets(chosen, EARLIEST)
+        ends = await client.offsets(starts, LATEST, query.isolation)
+        self._unknown = [partition for partition in chosen if partition not in ends]
+        if len(ends) > PARTITIONS_MAX:
+            ends = self._first_ones(starts, ends)
+        if query.time_ms is not None and query.offset is not None:
+            client.notes.append("The offset is not used, because there is also a time. Leave one of them empty.")
+        at_time = {} if query.time_ms is None else await client.offsets(ends, query.time_ms)
+        for partition, end in ends.items():
+            start = starts[partition]
+            if query.is_newest:
+                first = query.before.get(partition, end)
+            elif query.time_ms is not None:
+                # ListOffsets answers -1 if all messages are older.
+                first = end if at_time.get(partition, -1) < 0 else at_time[partition]
+            else:
+                first = query.since.get(partition, start if query.offset is None else query.offset)
+            first = min(max(start, first), end)
+            self._scans.append(_Scan(partition, start, end, low=first, high=first))
+
+    def _first_ones(self, starts: Positions, ends: Positions) -> dict[int, int]:
+        """The partitions of the page before this one, or the first partitions with messages."""
+        shown = self._query.before or self._query.since
+        chosen = [partition for partition in sorted(ends) if partition in shown]
+        if not chosen:
+            # Without any messages, the first partitions are those that can be followed.
+            chosen = [each for each in sorted(ends) if ends[each] > starts[each]] or sorted(ends)[:PARTITIONS_MAX]
+        if len(chosen) > PARTITIONS_MAX or len(shown) >= PARTITIONS_MAX:
+            self._client.notes.append(
+                f"Only the first {PARTITIONS_MAX} partitions with messages were read. Choose one to see the others."
+            )
+        return {partition: ends[partition] for partition in chosen[:PARTITIONS_MAX]}
+
+    async def run(self) -> None:
+        """Read until the next messages of all partitions are known."""
+        while unfinished := [scan for scan in self._scans if not self._is_exhausted(scan)]:
+            next_scan = max(unfinished, key=self._rank)
+            reached = self._rank(next_scan)
+            if (
+                sum(self._order(each.record) >= reached for scan in self._scans for each in scan.found)
+                >= self._query.count
+            ):
+                return
+            if self._has_ended() or self._is_cut:
+                self._is_cut = True
+                return
+            await (self._read_backwards(next_scan) if self._query.is_newest else self._read_on(next_scan))
+
+    def _has_ended(self) -> bool:
+        return self._bytes_left <= 0 or self._clock() > self._ends_at or self._has_client_left()
+
+    def _is_exhausted(self, scan: _Scan) -> bool:
+        return scan.is_lost or (scan.low <= scan.start if self._query.is_newest else scan.high >= scan.end)
+
+    def _order(self, record: Record) -> float:
+        """The sort key of a record. The greatest comes first on the page."""
+        return record.timestamp if self._query.is_newest else -record.timestamp
+
+    def _rank(self, scan: _Scan) -> float:
+        """The greatest `_order` that an unread record of the partition can have."""
+        if scan.reached_ms is None:
+            return inf
+        return scan.reached_ms if self._query.is_newest else -scan.reached_ms
+
+    async def _read_on(self, scan: _Scan) -> None:
+        part = await self._read(scan, scan.high, scan.high, scan.end, count_max=self._query.count)
+        if part is not None:
+            scan.found += part.found
+            scan.high = part.next_offset
+            scan.reached_ms = scan.reached_ms if part.last_ms is None else part.last_ms
+
+    async def _read_backwards(self, scan: _Scan) -> None:
+        first = next_offset = max(scan.start, scan.low - scan.range_length)
+        found: list[FoundRecord] = []
+        first_ms = None
+        size_bytes = 0
+        while next_offset < scan.low:
+            if self._has_ended():
+                # The last records of the range are missing, and a page must not have gaps.
+                self._is_cut = True
+                return
+            part = await self._read(scan, next_offset, scan.start, scan.low)
+            if part is None:
+                return
+            # A batch can begin before the range. All of it was received, so the range grows.
+            first = min(first, max(scan.start, part.base_offset))
+            found += part.found
+            first_ms = part.first_ms if first_ms is None else first_ms
+            size_bytes += part.size_bytes
+            next_offset = part.next_offset
+        scan.found.extend(reversed(found))
+        scan.reached_ms = scan.reached_ms if first_ms is None else first_ms
+        length = scan.low - first
+        scan.low = first
+        bytes_each = size_bytes // length + 1
+        scan.range_length = max(1, min(length * RANGE_GROWTH, RANGE_BYTES // bytes_each))
+
+    async def _read(self, scan: _Scan, offset: int, first: int, end: int, count_max: int | None = None) -> Part | None:
+        """The messages from `first` to `end` in the next batches, the first of which contains `offset`. None if the
+        partition cannot be read."""
+        fetched = await self._client.fetch(scan.partition, offset)
+        if fetched is None:
+            scan.is_lost = True
+            return None
+        part = await self._search.find(fetched, scan.partition, first, end, count_max)
+        self._bytes_left -= part.size_bytes
+        self._examined += part.examined
+        self._client.notes += [f"Partition {scan.partition}: {note}" for note in part.notes]
+        return part
+
+    def result(self, shown: Sequence[FoundRecord], schemas: Schemas) -> Messages:
+        """The page with the messages that `merge` returned."""
+        query = self._query
+        before = {scan.partition: scan.high for scan in self._scans}
+        since = {scan.partition: scan.low for scan in self._scans}
+        for scan in self._scans:
+            if query.is_newest:
+                since[scan.partition] = before[scan.partition]
+                before[scan.partition] = scan.found[0].record.offset + 1 if scan.found else scan.low
+            else:
+                before[scan.partition] = since[scan.partition]
+                since[scan.partition] = scan.found[0].record.offset if scan.found else scan.high
+        has_older = any(before[scan.partition] > scan.start for scan in self._scans)
+        has_newer = any(since[scan.partition] < scan.end for scan in self._scans)
+        if self._is_cut and query.condition is None and len(shown) < query.count:
+            self._client.notes.append("These messages are long, so the page has fewer of them.")
+        reached = [scan.reached_ms for scan in self._scans if scan.reached_ms is not None]
+        messages = [present(each, query, schemas) for each in shown]
+        reasons = Reasons()
+        notes = [content.note for each in messages for content in (each.key, each.value) if content.note]
+        return Messages(
+            messages=messages,
+            notes=[*self._client.notes, *filter(reasons.is_new, notes)],
+            examined=self._examined,
+            reached_ms=(min if query.is_newest else max)(reached, default=None),
+            older=positions_text(before) if has_older else "",
+            newer=positions_text(since) if has_newer else "",
+            end=positions_text({scan.partition: scan.end for scan in self._scans}),
+            unread_partitions=[*self._unknown, *[scan.partition for scan in self._scans if scan.is_lost]],
+        )
+
+    def merge(self) -> Sequence[FoundRecord]:
+        """Take the first messages of the page from all partitions. Within a partition, their offsets stay in order."""
+        shown: list[FoundRecord] = []
+        while len(shown) < self._query.count and (scans := [scan for scan in self._scans if scan.found]):
+            scan = max(scans, key=lambda scan: self._order(scan.found[0].record))
+            shown.append(scan.found.popleft())
+        return shown
+
+
+class Search:
+    """Finds the messages that a query wants in fetched batches. It loads the schemas that this needs."""
+
+    def __init__(self, query: MessageQuery, schemas: SchemaCache) -> None:
+        self._query = query
+        self._cache = schemas
+        self._schemas: Schemas = {}
+        self._requested: set[SchemaName] = set()
+
+    async def find(self, fetched: Fetched, partition: int, first: int, end: int, count_max: int | None = None) -> Part:
+        while True:
+            selection = Selection(self._query.condition, self._query.is_committed_only, self._schemas)
+            part = await asyncio.to_thread(find_records, fetched, partition, first, end, selection, count_max)
+            missing = part.schema_ids - self._requested
+            if not missing:
+                return part
+            self._requested |= missing
+            loaded = await self._cache.load(missing)
+            if not any(loaded.values()):
+                return part
+            self._schemas = {**self._schemas, **loaded}
+
+
+def present(found: FoundRecord, query: MessageQuery, schemas: Schemas) -> Message:
+    record = found.record
+    characters = None if query.is_download else CHARACTERS_MAX if query.count == 1 else CHARACTERS_IN_LIST
+    kind = partial(CompleteMessage, record=record) if query.is_download else Message
+    return kind(
+        partition=found.partition,
+        offset=record.offset,
+        timestamp_ms=record.timestamp,
+        transaction=found.transaction,
+        key=read_side(record, "key", query.format, characters, schemas),
+        value=read_side(record, "value", query.format, characters, schemas),
+        headers=[(name, read_content(value, Format.AUTO, characters)) for name, value in record.headers],
+    )

@@ -1,0 +1,399 @@
+"""New messages: the page on which one writes them, also from an existing message, and the request to the partition.
+
+A key or value is written as one of these:
+
+| format | bytes |
+|---|---|
+| text | UTF-8 |
+| hex | those of hexadecimal digits |
+| text:HEADER, hex:HEADER | the same, with these hexadecimal digits in the header that names the schema |
+| schema:SUBJECT | JSON, in the format of the subject's latest schema |
+| id:NUMBER | the same, with the schema that has this id |
+| guid:GUID | the same, with the schema that has this GUID. A header names it, and the data has no prefix |
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from http import HTTPStatus
+from urllib.parse import quote
+from uuid import UUID
+
+from millstream.broker.client.exact_json import read_exactly
+from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
+from millstream.broker.extensions.console.messages.line_sending import lines_form
+from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
+from millstream.broker.extensions.console.parameters import headers_of, whole_number
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.extensions.schemas.record_lines import Encoders
+from millstream.broker.extensions.schemas.value_decoding import Decoder, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.value_encoding import Encoder
+from millstream.broker.extensions.schemas.value_framing import (
+    HEADERS,
+    SIDES,
+    Framed,
+    SchemaName,
+    Side,
+    data_of,
+    framed,
+    schema_header,
+    schema_names,
+    with_schema_header,
+)
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry, ValueSchema, find_schema, find_version
+from millstream.broker.metadata import SCHEMAS, TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
+from millstream.broker.services.end_offsets import Connect
+from millstream.protocol.partitioner import partition_of
+from millstream.protocol.records import Header, Record
+
+TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
+# Pages with messages are also useful without the registry, so they do not wait longer for it.
+REGISTRY_TIMEOUT_S = 3.0
+SUBJECTS_MAX = 200
+VERSION_TIMEOUT_S = 30.0
+_WITH_HEADER = re.compile(f"({TEXT}|{HEX}):((?:[0-9a-f][0-9a-f])+)")
+
+Form = Mapping[str, str]
+
+
+@dataclass(slots=True)
+class NewMessage:
+    """What the fields of the page contain at first. `notes` say what they lack of the message that was copied.
+
+    `schemas` are the texts of the chosen schemas, by subject."""
+
+    topic: str
+    partitions: int
+    key: str = ""
+    key_format: str = TEXT
+    keeps_empty_key: bool = False
+    value: str | None = ""
+    value_format: str = TEXT
+    headers: list[tuple[str, str]] = field(default_factory=list)
+    subjects: list[str] = field(default_factory=list)
+    schemas: dict[str, str] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+
+async def new_message(
+    visitor: Visitor,
+    topic: TopicImage,
+    parameters: Mapping[str, str],
+    connect: Connect,
+    ask: AskRegistry | None,
+    cache: SchemaCache,
+) -> NewMessage:
+    """The initial fields of the page for a new message.
+
+    With `partition` and `offset`, they have that message's content."""
+    view = NewMessage(topic.name, len(topic.partitions))
+    if ask is not None and visitor.may(READ_TOPIC, SCHEMAS):
+        try:
+            async with asyncio.timeout(REGISTRY_TIMEOUT_S):
+                await _find_schemas(view, ask)
+        except TimeoutError:
+            view.notes.append("The schema registry does not answer, so schemas cannot be chosen.")
+    partition, offset = whole_number(parameters, "partition"), whole_number(parameters, "offset")
+    if partition is None or offset is None:
+        return view
+    record = await _existing(visitor, topic, partition, offset, connect)
+    schemas = await cache.load(schema_names([record]))
+    (key, view.key_format), (value, view.value_format) = [
+        await asyncio.to_thread(_typeable, record, side, schemas) for side in SIDES
+    ]
+    view.key, view.value = key.text or "", value.text
+    view.notes += [each.note for each in (key, value) if each.note]
+    view.keeps_empty_key = record.key == b""
+    if key.is_truncated or value.is_truncated:
+        view.notes.append("The message is too long for this page, and was cut. Send it again without changes instead.")
+    # Their formats write these headers again.
+    written_again = [HEADERS[side] for side in SIDES if _is_named_in_header(record, side)]
+    for name, data in record.headers:
+        if name in written_again:
+            continue
+        text = (data or b"").decode("utf-8", "surrogateescape")
+        line = f"{name}: {text}"
+        if data is None or not line.isprintable() or headers_of({"headers": line}) != [(name, text)]:
+            view.notes.append(f"The header {name} is left out, because its bytes cannot be typed.")
+        else:
+            view.headers.append((name, text))
+    return view
+
+
+async def _find_schemas(view: NewMessage, ask: AskRegistry) -> None:
+    """The subjects to choose from. Those of the topic come first, and are chosen."""
+    names = await ask("/subjects", "") or []
+    own = {part: f"{view.topic}-{part}" for part in ("key", "value")}
+    for part, subject in own.items():
+        latest = await ask(f"/subjects/{quote(subject, safe='')}/versions/latest", "") if subject in names else None
+        if latest is not None:
+            view.schemas[subject] = latest["schema"]
+            setattr(view, f"{part}_format", SUBJECT + subject)
+    view.subjects = [*view.schemas, *[name for name in names if name not in view.schemas]][:SUBJECTS_MAX]
+
+
+def _is_named_in_header(record: Record, side: Side) -> bool:
+    named = framed(data_of(record, side), record.headers, side)
+    return named is not None and named.is_in_header
+
+
+def _typeable(record: Record, side: Side, schemas: Schemas) -> tuple[Content, str]:
+    """Text that a form sends back unchanged, and its format. So JSON without a schema is not indented."""
+    data = data_of(record, side)
+    named = framed(data, record.headers, side)
+    decoder = None if named is None else schemas.get(named.schema)
+    content = read_side(record, side, Format.AUTO, CHARACTERS_MAX, schemas)
+    note = content.note
+    if named is not None and decoder is not None and content.schema is not None:
+        written_as = f"{GUID}{decoder.schema.guid}" if named.is_in_header else f"{ID}{content.schema}"
+        try:
+            if content.is_truncated or _is_written_back(named, side, decoder):
+                return content, written_as
+        except (ValueError, RecursionError) as error:
+            return replace(content, note=f"The {side} must be changed before it is sent: {error}"), written_as
+        note = f"The {side} is shown as bytes, because writing it from JSON would change it."
+    is_text = content.schema is None and content.format is not Format.HEX and b"\r" not in (data or b"")
+    content = read_content(data, Format.TEXT if is_text else Format.HEX, CHARACTERS_MAX)
+    written_as = HEX if content.format is Format.HEX else TEXT
+    if named is not None and named.is_in_header:
+        written_as += f":{(schema_header(record.headers, side) or b'').hex()}"
+    return replace(content, note=note), written_as
+
+
+def _is_written_back(data: Framed, side: Side, decoder: Decoder) -> bool:
+    """Whether its JSON gives the same value. A key needs the same bytes, which partitions and compaction compare.
+
+    Raises ValueError if the schema refuses the JSON."""
+    reading = decoder.read(data.payload)
+    if reading.loss:
+        return False
+    encoded = Encoder(decoder.schema).encode_text(reading.text)
+    payload = encoded.place + encoded.data
+    if payload == data.payload:
+        return True
+    if side == "key" or not data.payload.startswith(encoded.place):
+        return False
+    return bool(read_exactly(decoder.read(payload).text) == read_exactly(reading.text))
+
+
+def sending_page(view: NewMessage) -> Html:
+    def formats(part: str, *bytes_of_one: tuple[str, str]) -> Html:
+        chosen = view.key_format if part == "key" else view.value_format
+        choices = [(TEXT, "Text"), *bytes_of_one]
+        if chosen.startswith(ID):
+            choices.append((chosen, f"JSON with the schema {chosen.removeprefix(ID)}"))
+        elif chosen.startswith(GUID):
+            choices.append((chosen, "JSON with the schema of the original"))
+        elif bytes_of_one and (with_header := _WITH_HEADER.fullmatch(chosen)):
+            kind = "Text" if with_header[1] == TEXT else "Hexadecimal"
+            choices.append((chosen, f"{kind}, with the header that names the schema of the original"))
+        choices += [(SUBJECT + subject, f"JSON for {subject}") for subject in view.subjects]
+        return labelled(f"{part.capitalize()} written as", select(f"{part}_format", choices, chosen))
+
+    hexadecimal = (HEX, "Hexadecimal")
+    lines = (view.value or "").count("\n")
+    headers = "\n".join([f"{name}: {text}" for name, text in view.headers])
+    return page(
+        f"Send a message to {view.topic}",
+        element("p", element("a", view.topic, href=address("topics", view.topic)), class_="path"),
+        element("h1", "Send a message"),
+        *[element("p", note, class_="problem") for note in view.notes],
+        form(
+            address("topics", view.topic, "messages"),
+            labelled("Key", element("textarea", view.key, name="key", rows=min(view.key.count("\n") + 1, 8))),
+            formats("key", hexadecimal),
+            element(
+                "label",
+                element("input", type="checkbox", name="keeps_empty_key", value="true", checked=True),
+                "Without a text, send an empty key, as the original has, instead of no key (null)",
+                class_="check",
+            )
+            if view.keeps_empty_key
+            else None,
+            labelled("Partition", partition_field(view.partitions, "By key")),
+            labelled("Value", element("textarea", view.value or "", name="value", rows=min(max(lines + 2, 6), 30))),
+            formats("value", hexadecimal),
+            element(
+                "label",
+                element("input", type="checkbox", name="is_null", value="true", checked=view.value is None),
+                "No value (null), which deletes the key in a compacted topic",
+                class_="check",
+            ),
+            labelled(
+                "Headers, one in each line",
+                element("textarea", headers, name="headers", rows=max(2, len(view.headers)), placeholder="name: value"),
+            ),
+            button="Send",
+        ),
+        lines_form(view.topic, formats("key"), formats("value")),
+        *[
+            element(
+                "details",
+                element("summary", f"Schema {subject}"),
+                element("pre", text, tabindex="0"),
+                class_="more",
+            )
+            for subject, text in view.schemas.items()
+        ],
+        section="topics",
+    )
+
+
+async def send_message(
+    visitor: Visitor, topic: TopicImage, form: Form, connect: Connect, ask: AskRegistry | None
+) -> tuple[int, int]:
+    """Returns the partition and offset of the new message."""
+    visitor.require(WRITE_TOPIC, topic.name)
+    # The page always sends `value_format`. Scripts without it may send a value together with `is_null`.
+    if form.get("is_null") and form.get("value") and "value_format" in form:
+        reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+    headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
+    key: bytes | None
+    value = None
+    key, key_header = await _content(visitor, form, "key", ask)
+    if key_header is not None:
+        headers = with_schema_header(headers, "key", key_header)
+    elif not key and not form.get("keeps_empty_key"):
+        key = None
+    if not form.get("is_null"):
+        value, value_header = await _content(visitor, form, "value", ask)
+        if value_header is not None:
+            headers = with_schema_header(headers, "value", value_header)
+    return await _produce(visitor, topic, key, value, headers, connect, whole_number(form, "partition"))
+
+
+async def copy_message(visitor: Visitor, topic: TopicImage, form: Form, connect: Connect) -> tuple[str, int, int]:
+    """Send a message again, to the topic `to`. Returns the topic, partition and offset of the copy."""
+    name = form.get("to") or topic.name
+    visitor.require(READ_TOPIC, topic.name)
+    visitor.require(WRITE_TOPIC, name)
+    to = visitor.services.metadata.image.topic(name)
+    if to is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"there is no topic {name}")
+    partition, offset = whole_number(form, "partition") or 0, whole_number(form, "offset") or 0
+    record = await _existing(visitor, topic, partition, offset, connect)
+    written = await _produce(visitor, to, record.key, record.value, record.headers, connect)
+    return name, *written
+
+
+async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset: int, connect: Connect) -> Record:
+    visitor.require(READ_TOPIC, topic.name)
+    if partition >= len(topic.partitions):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
+    record = await read_record(topic, partition, offset, connect)
+    if record is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"partition {partition} has no message at offset {offset} any more")
+    return record
+
+
+async def _produce(
+    visitor: Visitor,
+    topic: TopicImage,
+    key: bytes | None,
+    value: bytes | None,
+    headers: Sequence[Header],
+    connect: Connect,
+    partition: int | None = None,
+) -> tuple[int, int]:
+    """Write one record, and return its partition and offset.
+
+    The visitor must be allowed to write. With `partition` None, the key chooses it."""
+    if partition is None:
+        partition = 0 if key is None else partition_of(key, len(topic.partitions))
+    if partition >= len(topic.partitions):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
+    record = Record(0, visitor.services.clock.now_ms(), key, value, list(headers))
+    client = TopicClient(topic, connect)
+    try:
+        offset = await client.produce_record(partition, record)
+    finally:
+        client.close()
+    if offset is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(client.notes).rstrip("."))
+    return partition, offset
+
+
+async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | None) -> tuple[bytes, bytes | None]:
+    """The data, and the header that names its schema, if it needs one."""
+    # Browsers send line breaks as CR LF.
+    text = form.get(name, "").replace("\r\n", "\n")
+    written_as = form.get(f"{name}_format") or form.get("format") or TEXT
+    header = None
+    if with_header := _WITH_HEADER.fullmatch(written_as):
+        written_as, header = with_header[1], bytes.fromhex(with_header[2])
+    if written_as == TEXT:
+        return text.encode("utf-8", "surrogateescape"), header
+    if written_as == HEX:
+        with suppress(ValueError):
+            return bytes.fromhex(text), header
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} is not hexadecimal. Type two digits for each byte: 00 ff")
+    if name == "key" and not text:
+        return b"", None
+    try:
+        encoder = await _find_encoder(visitor, written_as, ask)
+        text.encode()  # raises UnicodeEncodeError, which is a ValueError, for other bytes
+        encoded = await asyncio.to_thread(encoder.encode_text, text)
+    except ValueError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} was not sent: {error}") from None
+    return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
+
+
+async def _find_encoder(visitor: Visitor, written_as: str, ask: AskRegistry | None) -> Encoder:
+    """The encoder for the schema that `written_as` names. Raises ValueError if it cannot be used."""
+    wanted = _wanted_schema(written_as)
+    if ask is None:
+        raise ValueError("this cluster has no schema registry (schema.registry.enable)")
+    visitor.require(READ_TOPIC, SCHEMAS)
+    schema = await find_schema(ask, wanted)
+    if schema is None:
+        raise ValueError(f"there is no {'subject' if isinstance(wanted, str) else 'schema'} {wanted}")
+    loop = asyncio.get_running_loop()
+
+    def version(number: int) -> ValueSchema | None:
+        """Runs on a worker thread."""
+        finding = asyncio.run_coroutine_threadsafe(find_version(ask, str(wanted), number), loop)
+        try:
+            return finding.result(VERSION_TIMEOUT_S)
+        except TimeoutError:
+            finding.cancel()
+            raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "nothing was sent: the registry does not answer") from None
+
+    return await asyncio.to_thread(Encoder, schema, version if isinstance(wanted, str) else None)
+
+
+def _wanted_schema(written_as: str) -> str | SchemaName:
+    """A subject, an id or a GUID. Raises ValueError."""
+    name = written_as.partition(":")[2]
+    if written_as.startswith(SUBJECT):
+        return name
+    if written_as.startswith(ID) and name.isdecimal():
+        return int(name)
+    if written_as.startswith(GUID):
+        with suppress(ValueError):
+            return UUID(name)
+    raise ValueError(f"{written_as} is no format. Use text, hex, schema:SUBJECT or id:NUMBER, or guid:GUID")
+
+
+async def line_encoders(visitor: Visitor, form: Form, ask: AskRegistry | None) -> Encoders:
+    """The encoders for sending many messages at once.
+
+    The fields are `key_format` and `value_format`: text or a schema."""
+
+    async def encoder(name: str) -> Encoder | None:
+        written_as = form.get(name) or TEXT
+        try:
+            return None if written_as == TEXT else await _find_encoder(visitor, written_as, ask)
+        except ValueError as error:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}") from None
+
+    return Encoders(await encoder("key_format"), await encoder("value_format"))

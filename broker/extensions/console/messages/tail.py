@@ -1,0 +1,119 @@
+"""New messages of a topic as they arrive, as server-sent events.
+
+Each event is JSON: `html` has the new messages, the newest first, and `skipped` counts those that were left out so far.
+Its id says how far the topic was read. A browser sends it when it connects again, and gets the messages after that.
+An event of the type `refused` has the reason if the search cannot be done, and is the last one.
+A busy topic has more messages than a person can read. So each event has the last ones only, and following a topic takes
+about `BUSY_SHARE` of the node's time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from millstream.broker.extensions.console.messages.found_records import FoundRecord
+from millstream.broker.extensions.console.messages.message_section import message_row
+from millstream.broker.extensions.console.messages.messages import MessageQuery, Search, positions_text, present
+from millstream.broker.extensions.console.messages.topic_client import EARLIEST, QuotaWait, TopicClient
+from millstream.broker.extensions.console.rendering.html import join
+from millstream.broker.extensions.console.rendering.layout import as_sentence
+from millstream.broker.extensions.schemas.value_decoding import SchemaCache, Schemas
+from millstream.broker.extensions.schemas.value_framing import schema_names
+from millstream.broker.metadata import TopicImage
+from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.protocol.errors import KafkaError
+
+MESSAGES_PER_EVENT = 50
+# With a search, so many messages of each partition are examined for one event.
+EXAMINED_PER_EVENT = 5_000
+INTERVAL_S = 0.5
+# The longest interval, for example while a node answers slowly.
+INTERVAL_S_MAX = 5.0
+BUSY_SHARE = 0.005
+# After so many intervals without a message, a comment is sent. It shows whether the browser is still there. The first
+# comment is sent at the beginning: all messages that are written after it are sent, too.
+IDLE_EVENTS_MAX = 30
+# The browser sends the id in a header. A topic with very many partitions has none.
+ID_LENGTH_MAX = 8 * 1024
+
+
+async def follow(
+    find_topic: Callable[[], Awaitable[TopicImage | None]],
+    query: MessageQuery,
+    connect: Connect,
+    has_client_left: Callable[[], bool],
+    schemas: SchemaCache,
+    quota_wait_ms: QuotaWait,
+) -> AsyncIterator[bytes]:
+    clock = asyncio.get_running_loop().time
+    positions = dict(query.since)
+    search = Search(query, schemas)
+    skipped = idle = 0
+    client: TopicClient | None = None
+    try:
+        while (topic := await find_topic()) is not None and not has_client_left():
+            began = clock()
+            if client is None or client.topic is not topic or client.notes:
+                # Leaders have changed, or one did not answer.
+                if client is not None:
+                    client.close()
+                client = TopicClient(topic, connect, quota_wait_ms)
+                await _skip_deleted(client, positions)
+            found, left_out = await _new_messages(client, query, search, positions)
+            skipped += left_out
+            idle = 0 if found or left_out else idle + 1
+            if not idle:
+                known = await schemas.load(schema_names(each.record for each in found))
+                yield await asyncio.to_thread(
+                    _event, topic.name, found, query, skipped, known, positions_text(positions)
+                )
+            elif idle % IDLE_EVENTS_MAX == 1:
+                yield b": waiting\n\n"
+            await asyncio.sleep(min(max(INTERVAL_S, (clock() - began) / BUSY_SHARE), INTERVAL_S_MAX))
+    except KafkaError as error:
+        yield f"event: refused\ndata: {json.dumps(as_sentence(error.message))}\n\n".encode()
+    finally:
+        if client is not None:
+            client.close()
+
+
+async def _skip_deleted(client: TopicClient, positions: dict[int, int]) -> None:
+    """Move positions before the start of a log, which cannot be read, to the start."""
+    known = [partition for partition in positions if partition < len(client.topic.partitions)]
+    for partition, start in (await client.offsets(known, EARLIEST)).items():
+        positions[partition] = max(positions[partition], start)
+
+
+async def _new_messages(
+    client: TopicClient, query: MessageQuery, search: Search, positions: dict[int, int]
+) -> tuple[list[FoundRecord], int]:
+    """Messages from `positions` on, which move to the end. Also how many were left out."""
+    wanted = [each.partition for each in client.topic.partitions if query.partition in (None, each.partition)]
+    ends = await client.offsets(wanted, LATEST, query.isolation)
+    found: list[FoundRecord] = []
+    length = MESSAGES_PER_EVENT if query.condition is None else EXAMINED_PER_EVENT
+    skipped = 0
+    for partition, end in ends.items():
+        begin = positions.get(partition, end)
+        first = max(begin, end - length)
+        skipped += first - begin
+        while first < end:
+            fetched = await client.fetch(partition, first)
+            if fetched is None or not fetched.data:
+                break
+            part = await search.find(fetched, partition, first, end)
+            found += part.found
+            first = part.next_offset
+        positions[partition] = max(first, begin)
+    found.sort(key=lambda each: each.record.timestamp, reverse=True)
+    return found[:MESSAGES_PER_EVENT], skipped + len(found[MESSAGES_PER_EVENT:])
+
+
+def _event(
+    topic: str, found: list[FoundRecord], query: MessageQuery, skipped: int, schemas: Schemas, reached: str
+) -> bytes:
+    rows = [message_row(topic, present(each, query, schemas), query) for each in found]
+    event_id = f"id: {reached}\n" if len(reached) <= ID_LENGTH_MAX else ""
+    return f"{event_id}data: {json.dumps({'html': join(*rows), 'skipped': skipped})}\n\n".encode()

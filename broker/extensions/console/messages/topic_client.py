@@ -1,0 +1,204 @@
+"""Reads and writes a topic at the leaders of its partitions, as other clients do."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TypeVar
+
+from millstream.broker.client.producer import STRONGER_COMPRESSION
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.console.messages.found_records import Fetched
+from millstream.broker.metadata import NO_LEADER, TopicImage
+from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.partition import IsolationLevel
+from millstream.broker.services.end_offsets import CONSUMER, LIST_OFFSETS_VERSION, PARTITIONS_PER_REQUEST, Connect
+from millstream.protocol import Request, Response
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from millstream.protocol.messages.list_offsets import (
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
+)
+from millstream.protocol.messages.produce import (
+    ACKS_ALL,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
+from millstream.protocol.messages.topics import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+)
+from millstream.protocol.records import Compression, Record, build_batch
+
+EARLIEST = -2
+DELETE_RECORDS_VERSION = 2
+# The last version that identifies topics by name.
+FETCH_VERSION = 12
+# The last version that identifies topics by name.
+PRODUCE_VERSION = 12
+FETCH_BYTES = 256 * 1024
+TIMEOUT_MS = 5_000
+
+R = TypeVar("R", bound=Response)
+QuotaWait = Callable[[int], int]
+
+
+class TopicClient:
+    """A client for one topic. `notes` say what is missing in its results, and why. Close the client after use.
+
+    `quota_wait_ms` counts bytes that were read for a visitor, see `Visitor`."""
+
+    def __init__(self, topic: TopicImage, connect: Connect, quota_wait_ms: QuotaWait = lambda _: 0) -> None:
+        self.topic = topic
+        self._quota_wait_ms = quota_wait_ms
+        self._connect = connect
+        self._peers: dict[int, PeerConnection] = {}
+        self._lost: set[int] = set()
+        self._was_too_large = False
+        self.notes: list[str] = []
+
+    def close(self) -> None:
+        for peer in self._peers.values():
+            peer.close()
+
+    async def offsets(
+        self,
+        partitions: Iterable[int],
+        timestamp: int,
+        isolation: IsolationLevel = IsolationLevel.READ_UNCOMMITTED,
+    ) -> dict[int, int]:
+        """The first offset at or after `timestamp` in each partition, -1 if there is none. Or the offset that the
+        constants LATEST and EARLIEST stand for."""
+        by_leader: dict[int, list[int]] = {}
+        for partition in partitions:
+            by_leader.setdefault(self.topic.partitions[partition].leader, []).append(partition)
+        parts = [
+            (leader, all_led[start : start + PARTITIONS_PER_REQUEST])
+            for leader, all_led in by_leader.items()
+            for start in range(0, len(all_led), PARTITIONS_PER_REQUEST)
+        ]
+        found = {}
+        for leader, led in parts:
+            wanted = [ListOffsetsPartition(partition_index=partition, timestamp=timestamp) for partition in led]
+            request = ListOffsetsRequest(
+                replica_id=CONSUMER,
+                isolation_level=isolation,
+                topics=[ListOffsetsTopic(name=self.topic.name, partitions=wanted)],
+            )
+            response = await self._send(leader, request, ListOffsetsResponse, LIST_OFFSETS_VERSION, led)
+            for topic in [] if response is None else response.topics:
+                for each in topic.partitions:
+                    if self._is_readable(each.partition_index, each.error_code):
+                        found[each.partition_index] = each.offset
+        return found
+
+    async def fetch(self, partition: int, offset: int) -> Fetched | None:
+        """Batches from `offset` on. The first one can begin earlier, and the last one can be incomplete. Empty at the
+        end of the log, and None if the partition cannot be read."""
+        committed = await self._fetch(partition, offset, IsolationLevel.READ_COMMITTED)
+        if committed is None or committed.data:
+            return committed
+        # From the last stable offset on, only this returns records.
+        return await self._fetch(partition, offset, IsolationLevel.READ_UNCOMMITTED)
+
+    async def _fetch(self, partition: int, offset: int, isolation: IsolationLevel) -> Fetched | None:
+        wanted = FetchPartition(partition=partition, fetch_offset=offset, partition_max_bytes=FETCH_BYTES)
+        request = FetchRequest(
+            replica_id=CONSUMER,
+            max_bytes=FETCH_BYTES,
+            isolation_level=isolation,
+            topics=[FetchTopic(topic=self.topic.name, partitions=[wanted])],
+        )
+        leader = self.topic.partitions[partition].leader
+        response = await self._send(leader, request, FetchResponse, FETCH_VERSION, [partition])
+        for topic in [] if response is None else response.responses:
+            for found in topic.partitions:
+                if not self._is_readable(partition, found.error_code):
+                    return None
+                wait_ms = self._quota_wait_ms(len(found.records or b""))
+                if wait_ms:
+                    self._note(f"Your quota for reading is used up. Try again in {wait_ms / 1000:.0f} seconds.")
+                    return None
+                aborted = found.aborted_transactions or ()
+                return Fetched(found.records or b"", aborted if isolation is IsolationLevel.READ_COMMITTED else None)
+        return None
+
+    async def produce(self, partition: int, batch: bytes) -> int | None:
+        """The offset of the first record, when all in-sync replicas have it. None if it was not written."""
+        data = TopicProduceData(
+            name=self.topic.name, partition_data=[PartitionProduceData(index=partition, records=batch)]
+        )
+        request = ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=[data])
+        leader = self.topic.partitions[partition].leader
+        response = await self._send(leader, request, ProduceResponse, PRODUCE_VERSION, [partition])
+        if response is None:
+            return None
+        written = response.responses[0].partition_responses[0]
+        if written.error_code:
+            self._was_too_large = written.error_code == ErrorCode.MESSAGE_TOO_LARGE
+            reason = written.error_message or ErrorCode(written.error_code).name
+            self._note(f"Partition {partition} refused the message: {reason}.")
+            return None
+        return written.base_offset
+
+    async def produce_record(self, partition: int, record: Record) -> int | None:
+        """Like `produce`. A record that is too large for the topic is compressed, as its first producer may have."""
+        compression, notes_count = Compression.NONE, len(self.notes)
+        while True:
+            offset = await self.produce(partition, await in_worker(build_batch, [record], compression=compression))
+            if offset is not None or not self._was_too_large or compression not in STRONGER_COMPRESSION:
+                return offset
+            compression, self._was_too_large = STRONGER_COMPRESSION[compression], False
+            del self.notes[notes_count:]
+
+    async def delete_records(self, offsets: Mapping[int, int]) -> None:
+        """Delete the records before these offsets, by partition."""
+        by_leader: dict[int, list[int]] = {}
+        for partition in offsets:
+            by_leader.setdefault(self.topic.partitions[partition].leader, []).append(partition)
+        for leader, led in by_leader.items():
+            wanted = [DeleteRecordsPartition(partition_index=each, offset=offsets[each]) for each in led]
+            request = DeleteRecordsRequest(
+                topics=[DeleteRecordsTopic(name=self.topic.name, partitions=wanted)], timeout_ms=TIMEOUT_MS
+            )
+            response = await self._send(leader, request, DeleteRecordsResponse, DELETE_RECORDS_VERSION, led)
+            for each in [] if response is None else response.topics[0].partitions:
+                if each.error_code:
+                    reason = ErrorCode(each.error_code).name.lower().replace("_", " ")
+                    self._note(f"Partition {each.partition_index} has kept its messages: {reason}.")
+
+    async def _send(
+        self, leader: int, request: Request, response_type: type[R], version: int, partitions: Sequence[int]
+    ) -> R | None:
+        if leader == NO_LEADER:
+            self._note(f"Without a leader: {_names(partitions)}.")
+            return None
+        if leader in self._lost:
+            return None
+        if leader not in self._peers:
+            self._peers[leader] = self._connect(leader, "console")
+        try:
+            return await self._peers[leader].send(request, response_type, version=version, timeout_ms=TIMEOUT_MS)
+        except PeerUnreachable as error:
+            self._lost.add(leader)
+            self._note(f"Node {leader}, which leads {_names(partitions)}, did not answer: {error}.")
+            return None
+
+    def _is_readable(self, partition: int, error_code: int) -> bool:
+        if error_code:
+            self._note(f"Partition {partition} cannot be read: {ErrorCode(error_code).name}.")
+        return not error_code
+
+    def _note(self, note: str) -> None:
+        if note not in self.notes:
+            self.notes.append(note)
+
+
+def _names(partitions: Sequence[int]) -> str:
+    return f"partition{'s' if len(partitions) > 1 else ''} {', '.join(map(str, partitions))}"

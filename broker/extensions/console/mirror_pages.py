@@ -1,0 +1,307 @@
+"""Mirrors: topics that are copied from other clusters, how far they are, and their control."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+
+import msgspec
+
+from millstream.broker.client.mirrors import (
+    STALLED,
+    ChangeTopics,
+    Command,
+    DescribeMirrors,
+    MirrorStatus,
+    Outcome,
+    PartitionStatus,
+    TopicStatus,
+    Totals,
+)
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import (
+    REFRESH_S,
+    UNKNOWN,
+    confirmation,
+    duration,
+    fact_list,
+    hidden_fields,
+    labelled,
+    number,
+    page,
+    select,
+    table,
+    text_field,
+)
+from millstream.broker.extensions.console.topics.topic_actions import require_name
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.metadata.mirrors import MirrorState
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
+from millstream.broker.text import count_text
+from millstream.protocol.errors import KafkaError
+
+ACTIONS = {
+    "pause": "Pause copying",
+    "resume": "Resume copying",
+    "promote": "Promote: stop copying, and let clients write here",
+    "failover": "Fail over: promote without the source",
+    "recover": "Recover failed partitions",
+}
+# The actions that nobody can undo, so they need a confirmation.
+FINAL = {
+    "promote": "Copying ends: these topics become ordinary ones.",
+    "failover": "Copying ends, also if the source has more records: these topics become ordinary ones.",
+    "recover": "The copies lose all records that the source does not have.",
+}
+ROWS_MAX = 200
+FAILED = MirrorState.FAILED.name
+
+
+@dataclass(slots=True)
+class MirrorList:
+    mirrors: Sequence[MirrorStatus] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorPlan:
+    """The preview of a change to a mirror.
+
+    `topics` is the regular expression, and `concerned` are the topics that it finds.
+
+    `messages` say what happens, and `refusals` why it is not possible."""
+
+    mirror: str
+    action: str
+    topics: str
+    concerned: list[str]
+    messages: list[str]
+    refusals: list[str]
+
+
+async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[MirrorStatus]:
+    """All mirrors with their totals, or the one with this name and its partitions from number `skip` on. Raises
+    HttpError."""
+    visitor.require(DESCRIBE_CLUSTER)
+    existing = visitor.services.metadata.image.mirrors
+    if name and name not in existing:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no mirror {name}")
+    if not existing:
+        return []
+    wanted = DescribeMirrors(name, skip=skip, rows_max=ROWS_MAX if name else 0)
+    found = msgspec.json.decode(await _command(visitor, wanted), type=list[MirrorStatus])
+    if name and not found:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no mirror {name} any more")
+    return found
+
+
+async def plan_change(visitor: Visitor, name: str, parameters: Mapping[str, str]) -> MirrorPlan:
+    change = _change(name, parameters, dry_run=True)
+    outcome = await _carry_out(visitor, change)
+    return MirrorPlan(name, change.action, change.topics, outcome.topics, outcome.messages, outcome.refusals)
+
+
+async def change_mirror(visitor: Visitor, name: str, form: Mapping[str, str]) -> None:
+    visitor.require(ALTER_CLUSTER)
+    if form.get("action") in FINAL:
+        require_name(form, name)
+    outcome = await _carry_out(visitor, _change(name, form, dry_run=False))
+    if outcome.refusals:
+        raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(outcome.refusals))
+
+
+def _change(name: str, parameters: Mapping[str, str], *, dry_run: bool) -> ChangeTopics:
+    action = parameters.get("action", "")
+    if action not in ACTIONS:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"action must be one of {', '.join(ACTIONS)}")
+    return ChangeTopics(name, action, parameters.get("topics") or ".*", dry_run)
+
+
+async def _carry_out(visitor: Visitor, change: ChangeTopics) -> Outcome:
+    visitor.require(ALTER_CLUSTER)
+    return msgspec.json.decode(await _command(visitor, change), type=Outcome)
+
+
+async def _command(visitor: Visitor, command: Command) -> bytes:
+    try:
+        return await visitor.services.mirrors(msgspec.json.encode(command))
+    except KafkaError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
+
+
+def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:
+    if mirrors:
+        columns = ("Mirror", "Source", "State", "#Topics", "#Lag", "#Behind", "#Lost records")
+        content = table(columns, map(_mirror_row, mirrors[:ROWS_MAX]))
+    else:
+        content = element(
+            "div",
+            element("p", "No topics are copied from another cluster yet. This begins it:"),
+            element("pre", "millstream mirrors create main --from kafka.example.org:9092 --topics 'orders.*'"),
+            class_="empty",
+        )
+    return page(
+        "Mirrors",
+        element("h1", "Mirrors"),
+        element("div", content, id="live", data_refresh=REFRESH_S),
+        section="mirrors",
+    )
+
+
+def _mirror_row(mirror: MirrorStatus) -> Sequence[object]:
+    totals = mirror.totals or Totals()
+    state: Html | str
+    if mirror.problem:
+        state = element("span", "source not reachable", class_="state bad", title=mirror.problem)
+    else:
+        state = _states(totals)
+    return (
+        element("a", mirror.name, href=address("mirrors", mirror.name)),
+        mirror.bootstrap_servers,
+        state,
+        number(totals.topics),
+        *_numbers(totals),
+    )
+
+
+def _numbers(totals: Totals) -> tuple[str, str, str]:
+    """The lag in records and in time, and the lost records."""
+    behind_s = None if totals.behind_ms is None else totals.behind_ms / 1000
+    return number(totals.lag), duration(behind_s), number(totals.lost_records)
+
+
+def _states(totals: Totals) -> Html | str:
+    """Whether a topic has failed or is stalled, or else the state that all topics have."""
+    if not totals.states:
+        return "no topics yet"
+    if FAILED in totals.states:
+        return _state(FAILED)
+    if totals.stalled_partitions:
+        return _state(STALLED)
+    return _state(*totals.states) if len(totals.states) == 1 else element("span", "mixed", class_="state")
+
+
+def _state(state: str, reason: str = "") -> Html:
+    kind = "bad" if state in (FAILED, STALLED) else "good" if state == MirrorState.MIRRORING.name else ""
+    return element("span", state.lower().replace("_", " "), class_=f"state {kind}".strip(), title=reason or None)
+
+
+def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Html:
+    """The page of one mirror.
+
+    `skip`: how many partitions are on the pages before this one. Those that have failed come first."""
+    totals = mirror.totals or Totals()
+    partitions = [(topic, each) for topic in mirror.topics for each in topic.partitions]
+    lag, behind, lost = _numbers(totals)
+    columns = ("Topic", "#Partition", "State", "#Lag", "#Behind", "#End here", "#End there", "#Lost")
+    events = [(topic.name, each.partition, event) for topic, each in partitions for event in each.events]
+    return page(
+        mirror.name,
+        element("p", element("a", "Mirrors", href="/mirrors"), class_="path"),
+        element("h1", mirror.name),
+        element(
+            "div",
+            element("p", mirror.problem, class_="problem") if mirror.problem else None,
+            fact_list(
+                ("Source", mirror.bootstrap_servers or UNKNOWN),
+                ("Lag", lag),
+                ("Behind", behind),
+                ("Lost records", lost),
+            ),
+            element("h2", "Partitions"),
+            table(columns, [_partition_row(topic, each) for topic, each in partitions])
+            if partitions
+            else element("p", "It copies no topics yet." if not skip else "There are no more.", class_="empty"),
+            _steps(mirror.name, skip, len(partitions), totals.partitions),
+            element("h2", "What the copy lacks") if events else None,
+            table(("Topic", "#Partition", "What happened"), [(t, p, event.text) for t, p, event in events[:ROWS_MAX]])
+            if events
+            else None,
+            element("h2", "Not copied") if mirror.skipped else None,
+            table(("Kind", "Name", "Why"), [(each.kind, each.name, each.why) for each in mirror.skipped[:ROWS_MAX]])
+            if mirror.skipped
+            else None,
+            id="live",
+            data_refresh=REFRESH_S,
+        ),
+        _change_form(mirror) if can_change else None,
+        section="mirrors",
+    )
+
+
+def _steps(name: str, skip: int, shown: int, total: int) -> Html | None:
+    """Which partitions are shown, with links to the others."""
+    if shown == total:
+        return None
+    before = address("mirrors", name, skip=max(skip - ROWS_MAX, 0)) if skip else None
+    after = address("mirrors", name, skip=skip + shown) if shown and skip + shown < total else None
+    return element(
+        "p",
+        f"Partitions {skip + 1:,} to {skip + shown:,} of {total:,}. ",
+        element("a", "← Before", href=before) if before else None,
+        " " if before and after else None,
+        element("a", "Next →", href=after) if after else None,
+        class_="quiet",
+    )
+
+
+def _partition_row(topic: TopicStatus, each: PartitionStatus) -> Sequence[object]:
+    reason = each.reason or topic.reason
+    if reason and each.retry_in_ms is not None:
+        reason += f" The next attempt is in {duration(each.retry_in_ms / 1000)}."
+    state = element("div", _state(each.state), element("p", reason, class_="quiet") if reason else None)
+    return (
+        element("a", topic.name, href=address("topics", topic.name)),
+        each.partition,
+        state,
+        number(each.lag),
+        duration(None if each.behind_ms is None else each.behind_ms / 1000),
+        number(None if each.end_offset < 0 else each.end_offset),
+        number(None if each.source_end_offset < 0 else each.source_end_offset),
+        number(each.lost_records),
+    )
+
+
+def _change_form(mirror: MirrorStatus) -> Html:
+    return element(
+        "details",
+        element("summary", "Pause, resume or promote"),
+        element(
+            "form",
+            labelled("What", select("action", ACTIONS.items(), "")),
+            labelled("Topics (regular expression)", text_field("topics", placeholder=".*")),
+            element("button", "Preview"),
+            action=address("mirrors", mirror.name, "change"),
+            class_="fields",
+        ),
+        class_="action",
+    )
+
+
+def plan_page(plan: MirrorPlan) -> Html:
+    is_final = plan.action in FINAL
+    change = element(
+        "form",
+        *hidden_fields({"action": plan.action, "topics": plan.topics}),
+        confirmation(plan.mirror) if is_final else None,
+        element("button", plan.action.capitalize(), class_="dangerous" if is_final else None),
+        element("a", "Cancel", href=address("mirrors", plan.mirror), class_="button"),
+        method="post",
+        action=address("mirrors", plan.mirror),
+        class_="bar",
+    )
+    return page(
+        ACTIONS[plan.action],
+        element("p", element("a", plan.mirror, href=address("mirrors", plan.mirror)), class_="path"),
+        element("h1", ACTIONS[plan.action]),
+        *[element("p", refusal, class_="problem") for refusal in plan.refusals],
+        element("p", FINAL[plan.action], class_="problem") if is_final else None,
+        *[element("p", message) for message in plan.messages],
+        element(
+            "p", f"This concerns {count_text(len(plan.concerned), 'topic')}:" if plan.concerned else "No topic matches."
+        ),
+        element("ul", *[element("li", topic) for topic in plan.concerned[:ROWS_MAX]]),
+        None if plan.refusals or not plan.concerned else change,
+        section="mirrors",
+    )

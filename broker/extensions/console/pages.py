@@ -1,0 +1,374 @@
+"""Finds what each address shows: its views, and the function that writes the page. console.py lists the addresses."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+from millstream.broker.extensions.admin.group_metrics import LagReader
+from millstream.broker.extensions.admin.own_node import connect_to_any
+from millstream.broker.extensions.admin.page_slices import PageSlices
+from millstream.broker.extensions.console.access.access import access_view
+from millstream.broker.extensions.console.access.access_page import access_page, acl_page
+from millstream.broker.extensions.console.access.permissions import acl_details
+from millstream.broker.extensions.console.cluster.cluster_views import (
+    Overview,
+    node_views,
+    overview,
+    topic_details,
+    topic_list,
+)
+from millstream.broker.extensions.console.cluster.move_limits import MoveLimits
+from millstream.broker.extensions.console.cluster.moves_page import moves_page, plan_moves, running_moves
+from millstream.broker.extensions.console.cluster.moves_page import plan_page as move_plan_page
+from millstream.broker.extensions.console.cluster.node_details import node_details, node_page
+from millstream.broker.extensions.console.cluster.overview import TrafficHistory, overview_page
+from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
+from millstream.broker.extensions.console.connect.connect_pages import connect_page, connector_page, creation_page
+from millstream.broker.extensions.console.groups.group_actions import Target, plan_reset
+from millstream.broker.extensions.console.groups.group_pages import TARGETS, group_page, groups_page, reset_page
+from millstream.broker.extensions.console.groups.group_views import GroupReader, HighestLags
+from millstream.broker.extensions.console.groups.queue_page import Redriver, queue_page, queue_view
+from millstream.broker.extensions.console.messages.line_sending import LineSender
+from millstream.broker.extensions.console.messages.messages import MessageQuery, Messages, read_messages
+from millstream.broker.extensions.console.messages.sending import REGISTRY_TIMEOUT_S, new_message, sending_page
+from millstream.broker.extensions.console.mirror_pages import (
+    MirrorList,
+    mirror_list,
+    mirror_page,
+    mirrors_page,
+    plan_change,
+    plan_page,
+)
+from millstream.broker.extensions.console.parameters import (
+    Parameters,
+    message_query,
+    milliseconds,
+    topic_query,
+    unused_field,
+    whole_number,
+)
+from millstream.broker.extensions.console.rendering.html import Html
+from millstream.broker.extensions.console.rendering.layout import as_sentence, error_page
+from millstream.broker.extensions.console.schemas.schemas_page import schemas_page, subject_list
+from millstream.broker.extensions.console.schemas.subject_page import subject_page, subject_versions
+from millstream.broker.extensions.console.search import search, search_page
+from millstream.broker.extensions.console.topics.partition_logs import LogReader
+from millstream.broker.extensions.console.topics.record_deletion import deletion_page, plan_deletion
+from millstream.broker.extensions.console.topics.topic_copies import TopicCopies
+from millstream.broker.extensions.console.topics.topic_pages import topic_groups_page, topic_page, topics_page
+from millstream.broker.extensions.console.transactions import transaction_list, transactions_page
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.extensions.schemas.value_decoding import SchemaCache
+from millstream.broker.metadata import SCHEMAS, TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, READ_TOPIC
+from millstream.protocol.errors import KafkaError
+
+if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
+    from millstream.broker.extensions.admin.sources import MetricsSources
+
+# Pages that read messages at the same time. Others wait.
+READERS_MAX = 4
+SLOW_SYNC_MS = 100
+# Up to so many partitions, the overview is always new.
+LARGE_CLUSTER = 1_000
+OVERVIEW_AGE_S = 15.0
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """What a page shows, and a function that writes the page. `refusal` is an error that people see on the page, where
+    they can correct it. Programs get only the error."""
+
+    views: Sequence[DataclassInstance]
+    page: Callable[[], Html]
+    refusal: HttpError | None = None
+
+    def content(self) -> dict[str, Any]:
+        """The page as JSON has it."""
+        return {key: value for view in self.views for key, value in dataclasses.asdict(view).items()}
+
+
+@dataclass(frozen=True, slots=True)
+class _Overview:
+    """A cached overview. `ends_s`: until when other visits of the same person may get it."""
+
+    principal: str
+    ends_s: float
+    totals: Overview
+    behind: HighestLags
+
+
+@dataclass(frozen=True, slots=True)
+class Visit:
+    """A request for a page. `rest` is its path without the first part."""
+
+    rest: Sequence[str]
+    query: Parameters
+    visitor: Visitor
+    has_client_left: Callable[[], bool]
+
+
+class Pages:
+    def __init__(self, sources: MetricsSources) -> None:
+        self.services = sources.services
+        self.connect = connect_to_any(sources.services)
+        self.can_change = sources.services.config.admin_console_changes_enable
+        self.ask_registry = sources.ask_registry
+        self.schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S)
+        self.connect_clusters = ConnectClusters(self.services.config.connect_url)
+        self.copies = TopicCopies(self.services, self.connect)
+        self.redriver = Redriver(self.services, self.schemas)
+        self.slices = PageSlices()
+        self.move_limits = MoveLimits(self.services, self.slices)
+        self.line_sender = LineSender(self.services)
+        self._logs = LogReader(self.services, self.connect, self.slices)
+        self.groups = GroupReader(self.connect, self.slices, LagReader(self.services, self.connect, self.slices))
+        self._readers = asyncio.Semaphore(READERS_MAX)
+        self._last: _Overview | None = None
+        self._traffic = TrafficHistory(self.services, sources.appended, sources.meter.commits)
+        # The function for each first part of the path. It returns None if there is no such page.
+        self._sections: dict[str, Callable[[Visit], Awaitable[Found | None]]] = {
+            "": self._find_overview,
+            "nodes": self._find_node,
+            "topics": self._find_topic,
+            "groups": self._find_group,
+            "transactions": self._find_transactions,
+            "schemas": self._find_schema,
+            "connect": self._find_connector,
+            "mirrors": self._find_mirror,
+            "moves": self._find_moves,
+            "search": self._find_matches,
+            "access": self._find_access,
+        }
+
+    def stop(self) -> None:
+        self._traffic.stop()
+        self.copies.stop()
+        self.move_limits.stop()
+
+    async def find(
+        self, path: Sequence[str], query: Parameters, visitor: Visitor, has_client_left: Callable[[], bool]
+    ) -> Found:
+        """What an address shows. Raises HttpError."""
+        section, *rest = path
+        if section in self._sections:
+            found = await self._sections[section](Visit(rest, query, visitor, has_client_left))
+            if found is not None:
+                return found
+        raise HttpError(HTTPStatus.NOT_FOUND, "there is no such page")
+
+    async def _find_overview(self, visit: Visit) -> Found | None:
+        if visit.rest:
+            return None
+        totals, behind = await self._overview(visit.visitor)
+        traffic = self._traffic.visit()
+        if traffic and traffic[-1].sync_ms > SLOW_SYNC_MS:
+            totals.problems.append(f"Producers wait {traffic[-1].sync_ms:.0f} ms for each sync to disk.")
+        return Found([totals, behind], partial(overview_page, totals, traffic, behind))
+
+    async def _find_node(self, visit: Visit) -> Found | None:
+        if len(visit.rest) != 1:
+            return None
+        [number] = visit.rest
+        nodes = [each for each in await self.slices.run(node_views(self.services)) if str(each.node_id) == number]
+        if not nodes:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no node {number}")
+        details = await node_details(visit.visitor, nodes[0], self.connect, self.slices)
+        return Found([details], partial(node_page, details, can_change=self.can_change))
+
+    async def _find_topic(self, visit: Visit) -> Found | None:
+        visitor, query = visit.visitor, visit.query
+        match visit.rest:
+            case []:
+                wanted = topic_query(query)
+                topics = await topic_list(visitor, wanted, self._logs, self.slices)
+                return Found([topics], partial(topics_page, topics, wanted, can_change=self.can_change))
+            case [name]:
+                return await self._topic(self.topic_image(name, visitor), visit)
+            case [name, "send"]:
+                topic = self.topic_image(name, visitor)
+                message = await new_message(visitor, topic, query, self.connect, self.ask_registry, self.schemas)
+                return Found([message], partial(sending_page, message))
+            case [name, "groups"]:
+                readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
+                return Found([readers], partial(topic_groups_page, name, readers))
+            case [name, "deletion"]:
+                plan = await plan_deletion(visitor, self.topic_image(name, visitor), query, self.connect)
+                return Found([plan], partial(deletion_page, plan))
+        return None
+
+    async def _find_group(self, visit: Visit) -> Found | None:
+        visitor, query = visit.visitor, visit.query
+        match visit.rest:
+            case []:
+                text = query.get("filter", "")
+                groups = await self.groups.read(visitor, text)
+                return Found([groups], partial(groups_page, groups, text=text))
+            case [name]:
+                group, found = await self.groups.find(visitor, name)
+                history = self.groups.history.of(visitor.principal, name)
+                return Found([group], partial(group_page, group, found, history, can_change=self.can_change))
+            case [name, "queue"]:
+                group, _ = await self.groups.find(visitor, name)
+                queue = await queue_view(visitor, group, self.connect, self.redriver)
+                return Found([queue], partial(queue_page, queue, can_change=self.can_change))
+            case [name, "reset"]:
+                return await self._reset(name, query, visitor)
+        return None
+
+    async def _find_transactions(self, visit: Visit) -> Found | None:
+        if visit.rest:
+            return None
+        text = visit.query.get("filter", "")
+        transactions = await transaction_list(visit.visitor, self.connect, text)
+        return Found([transactions], partial(transactions_page, transactions, text))
+
+    async def _find_schema(self, visit: Visit) -> Found | None:
+        visit.visitor.require(READ_TOPIC, SCHEMAS)
+        match visit.rest:
+            case []:
+                text = visit.query.get("filter", "")
+                subjects = await subject_list(self.ask_registry, text)
+                return Found([subjects], partial(schemas_page, subjects, text, can_change=self.can_change))
+            case [subject]:
+                versions = await subject_versions(self.ask_registry, subject, visit.query)
+                return Found([versions], partial(subject_page, versions, can_change=self.can_change))
+        return None
+
+    async def _find_connector(self, visit: Visit) -> Found | None:
+        visit.visitor.require(DESCRIBE_CLUSTER)
+        match visit.rest:
+            case []:
+                connectors = await self.connect_clusters.read()
+                return Found([connectors], partial(connect_page, connectors, can_change=self.can_change))
+            case [cluster]:
+                choices = await self.connect_clusters.choices(cluster, visit.query.get("class", ""))
+                return Found([choices], partial(creation_page, choices))
+            case [cluster, name]:
+                connector = await self.connect_clusters.find(cluster, name)
+                return Found([connector], partial(connector_page, connector, can_change=self.can_change))
+        return None
+
+    async def _find_mirror(self, visit: Visit) -> Found | None:
+        match visit.rest:
+            case []:
+                mirrors = await mirror_list(visit.visitor)
+                return Found([MirrorList(mirrors)], partial(mirrors_page, mirrors))
+            case [name]:
+                skip = whole_number(visit.query, "skip") or 0
+                [mirror] = await mirror_list(visit.visitor, name, skip)
+                shown = partial(mirror_page, mirror, can_change=self.can_change, skip=skip)
+                return Found([MirrorList([mirror])], shown)
+            case [name, "change"]:
+                change = await plan_change(visit.visitor, name, visit.query)
+                return Found([change], partial(plan_page, change))
+        return None
+
+    async def _find_moves(self, visit: Visit) -> Found | None:
+        match visit.rest:
+            case []:
+                moves = await running_moves(visit.visitor, self.slices)
+                return Found([moves], partial(moves_page, moves, can_change=self.can_change))
+            case ["plan"]:
+                planned = await plan_moves(visit.visitor, visit.query, self._logs, self.slices)
+                return Found([planned], partial(move_plan_page, planned))
+        return None
+
+    async def _find_matches(self, visit: Visit) -> Found | None:
+        if visit.rest:
+            return None
+        text = visit.query.get("q", "")
+        matches = await search(visit.visitor, text, self.slices, self.connect, self.ask_registry, self.connect_clusters)
+        return Found([matches], partial(search_page, matches, text))
+
+    async def _find_access(self, visit: Visit) -> Found | None:
+        match visit.rest:
+            case []:
+                access, text = await access_view(visit.visitor), visit.query.get("filter", "")
+                return Found([access], partial(access_page, access, text, can_change=self.can_change))
+            case ["acl"]:
+                acl = await acl_details(visit.visitor, visit.query)
+                return Found([acl], partial(acl_page, acl, can_change=self.can_change))
+        return None
+
+    async def _overview(self, visitor: Visitor) -> tuple[Overview, HighestLags]:
+        """In a large cluster, several visits get the same numbers, because finding them takes long."""
+        now_s = asyncio.get_running_loop().time()
+        if self._last is None or now_s > self._last.ends_s or visitor.principal != self._last.principal:
+            notes: list[str] = []
+            totals, behind = await asyncio.gather(
+                overview(visitor, self._logs, self.slices, self.connect), self.groups.highest_lags(visitor, notes)
+            )
+            totals.problems += notes
+            lasts_s = OVERVIEW_AGE_S if totals.partitions > LARGE_CLUSTER else 0
+            self._last = _Overview(visitor.principal, now_s + lasts_s, totals, behind)
+        totals = self._last.totals
+        return dataclasses.replace(totals, problems=[*totals.problems]), self._last.behind
+
+    def topic_image(self, name: str, visitor: Visitor) -> TopicImage:
+        visitor.require(DESCRIBE_TOPIC, name)
+        topic = self.services.metadata.image.topic(name)
+        if topic is None:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
+        return topic
+
+    async def _topic(self, topic: TopicImage, visit: Visit) -> Found:
+        query, visitor = message_query(visit.query), visit.visitor
+        if query.partition is not None and query.partition >= len(topic.partitions):
+            raise HttpError(HTTPStatus.NOT_FOUND, f"topic {topic.name} has no partition {query.partition}")
+
+        refusals: list[HttpError] = []
+
+        async def messages_found() -> Messages:
+            if not visitor.may(READ_TOPIC, topic.name):
+                return Messages(notes=["You may not read the messages of this topic."])
+            try:
+                return await self.read(topic, query, visit.has_client_left, visitor)
+            except HttpError as error:  # the page keeps the search, so that it can be corrected
+                refusals.append(error)
+                return Messages(notes=[as_sentence(str(error))])
+
+        details, messages = await asyncio.gather(
+            topic_details(visitor, topic, self._logs, self.slices), messages_found()
+        )
+        details = dataclasses.replace(details, copying=self.copies.progress(topic))
+        time = visit.query.get("time", "")
+        page = partial(topic_page, details, messages, query, time=time, can_change=self.can_change)
+        return Found([details, messages], page, next(iter(refusals), None))
+
+    async def read(
+        self, topic: TopicImage, query: MessageQuery, has_client_left: Callable[[], bool], visitor: Visitor
+    ) -> Messages:
+        """Read one page of messages. Raises HttpError."""
+        async with self._readers:
+            try:
+                return await read_messages(
+                    topic, query, self.connect, has_client_left, self.schemas, visitor.quota_wait_ms
+                )
+            except KafkaError as error:  # the regular expression is invalid or takes too long
+                raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
+
+    async def _reset(self, name: str, query: Parameters, visitor: Visitor) -> Found:
+        group, _ = await self.groups.find(visitor, name)
+        target = next((each for each in Target if each == query.get("to")), None)
+        if target is None:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"to must be one of {', '.join(Target)}")
+        number = milliseconds(query, "time") if target is Target.TIME else whole_number(query, "offset")
+        if number is None and target in (Target.TIME, Target.OFFSET):
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"{target} is missing")
+        topics = [query["topic"]] if query.get("topic") else sorted({each.topic for each in group.partitions})
+        plan = await plan_reset(visitor, group, topics, target, number or 0, self.connect)
+        if reason := unused_field(query, "to", target, TARGETS):
+            # People must correct the form. Scripts may send all fields, so they get the plan with a note.
+            plan.notes.append(as_sentence(reason))
+            return Found([plan], partial(error_page, reason, ("groups", name, "reset"), HTTPStatus.BAD_REQUEST))
+        return Found([plan], partial(reset_page, plan, group))

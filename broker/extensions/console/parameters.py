@@ -1,0 +1,121 @@
+"""The parameters of the console's addresses. Empty ones are ignored, as a form sends all of its fields.
+
+The functions that read them raise HttpError if a parameter is wrong."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import TypeVar
+
+from millstream.broker.extensions.console.cluster.cluster_views import SORT_KEYS, TopicQuery
+from millstream.broker.extensions.console.messages.condition import Condition, Place
+from millstream.broker.extensions.console.messages.contents import CHOICES, Format
+from millstream.broker.extensions.console.messages.messages import MESSAGES_MAX, MessageQuery
+from millstream.broker.network.http import HttpError
+from millstream.broker.times import check_milliseconds, iso_milliseconds
+
+OFFSET_MAX = 2**63 - 1
+_POSITIONS = re.compile(r"(\d{1,9}:\d{1,18}(,|$))*", re.ASCII)
+
+Parameters = Mapping[str, str]
+Choice = TypeVar("Choice", bound=str)
+
+
+def topic_query(parameters: Parameters) -> TopicQuery:
+    sort = next((key for key in SORT_KEYS if key == parameters.get("sort", "name")), None)
+    if sort is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"sort must be one of {', '.join(SORT_KEYS)}")
+    return TopicQuery(
+        parameters.get("filter", ""), sort, parameters.get("order") == "desc", parameters.get("internal") == "true"
+    )
+
+
+def message_query(parameters: Parameters) -> MessageQuery:
+    text = parameters.get("find")
+    place = _one_of(parameters, "find_in", list(Place))
+    return MessageQuery(
+        partition=whole_number(parameters, "partition"),
+        offset=whole_number(parameters, "offset"),
+        time_ms=milliseconds(parameters, "time"),
+        since=_positions(parameters, "since"),
+        before=_positions(parameters, "before"),
+        count=min(max(whole_number(parameters, "count") or 25, 1), MESSAGES_MAX),
+        format=Format(_one_of(parameters, "as", list(CHOICES))),
+        condition=Condition(text, Place(place)) if text else None,
+        is_committed_only=parameters.get("committed") == "true",
+    )
+
+
+def whole_number(parameters: Parameters, name: str, most: int = OFFSET_MAX) -> int | None:
+    text = parameters.get(name, "").strip()
+    if not text:
+        return None
+    if not (text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must be a whole number up to {most}")
+    return int(text)
+
+
+def milliseconds(parameters: Parameters, name: str) -> int | None:
+    """A time such as 2026-01-31T12:00, in UTC unless it names a zone, or milliseconds since 1970."""
+    text = parameters.get(name, "").strip()
+    if not text:
+        return None
+    try:
+        if text.isdecimal() and len(text) != len("20260131"):
+            return check_milliseconds(int(text))
+        return iso_milliseconds(text)
+    except ValueError as error:
+        sentence = f"{name} must look like 2026-01-31T12:00, or be in milliseconds since 1970: {text} {error}"
+        raise HttpError(HTTPStatus.BAD_REQUEST, sentence) from None
+
+
+def unused_field(parameters: Parameters, select: str, chosen: str, choices: Mapping[Choice, str]) -> str | None:
+    """Why `time` or `offset` does not count although it is filled. None if there is no such field.
+
+    Each of them only counts with the choice of the same name. `choices` are the texts of the list `select`."""
+    texts = {str(choice): text for choice, text in choices.items()}
+    for name in ("time", "offset"):
+        if name != chosen and parameters.get(name, "").strip():
+            return (
+                f'the {name} is filled in, but "{texts[chosen]}" is chosen, which does not use it. '
+                f'Choose "{texts[name]}" ({select}={name}), or leave the {name} empty'
+            )
+    return None
+
+
+def pairs_of(parameters: Parameters, name: str, separator: str) -> list[tuple[str, str]]:
+    """The pairs of a field that has one in each line, with all their spaces."""
+    pairs = []
+    for line in re.split(r"\r?\n", parameters.get(name, "")):
+        key, found, value = line.partition(separator)
+        if found:
+            pairs.append((key, value))
+        elif line.strip():
+            example = "name: value" if separator == ":" else "retention.ms=1000"
+            problem = f"a line of {name} has no {separator!r}: {line.strip()[:80]}. Write it like {example}"
+            raise HttpError(HTTPStatus.BAD_REQUEST, problem)
+    return pairs
+
+
+def headers_of(parameters: Parameters) -> list[tuple[str, str]]:
+    """The lines of the field `headers`. One space may follow the colon. All others belong to the header."""
+    return [(name, value.removeprefix(" ")) for name, value in pairs_of(parameters, "headers", ":")]
+
+
+def _positions(parameters: Parameters, name: str) -> dict[int, int]:
+    """Offsets by partition, such as 0:120,1:99."""
+    found = _POSITIONS.fullmatch(parameters.get(name, ""))
+    if found is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must look like 0:120,1:99, with partitions and offsets")
+    pairs = [pair.split(":") for pair in found[0].split(",") if pair]
+    return {int(partition): int(offset) for partition, offset in pairs}
+
+
+def _one_of(parameters: Parameters, name: str, choices: list[str]) -> str:
+    """The value of a parameter that allows only `choices`. The first one is the default."""
+    found = parameters.get(name) or choices[0]
+    if found not in choices:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} must be one of {', '.join(choices)}")
+    return found

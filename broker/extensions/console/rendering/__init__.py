@@ -1,0 +1,1 @@
+"""What all pages use to write HTML: elements, the frame of a page, and charts."""

@@ -1,0 +1,90 @@
+"""The subjects of the schema registry."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+from urllib.parse import quote
+
+from millstream.broker.extensions.console.messages.contents import indent
+from millstream.broker.extensions.console.rendering.html import Html, element
+from millstream.broker.extensions.console.rendering.layout import filter_field, found_line, page, table
+from millstream.broker.extensions.console.schemas.subject_page import registration, subject_link
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.network.http import HttpError
+
+SUBJECTS_MAX = 200
+# How much of each schema the page shows.
+CHARACTERS_MAX = 20_000
+
+
+@dataclass(frozen=True, slots=True)
+class SubjectView:
+    """The latest version of a subject."""
+
+    subject: str
+    version: int
+    id: int
+    type: str
+    schema: str
+
+
+@dataclass(frozen=True, slots=True)
+class SubjectList:
+    """The first `SUBJECTS_MAX` of the `found` subjects."""
+
+    subjects: list[SubjectView]
+    found: int
+    has_registry: bool = True
+
+
+async def subject_list(ask: AskRegistry | None, text: str) -> SubjectList:
+    """The subjects whose names contain `text`, in any case."""
+    if ask is None:
+        return SubjectList([], 0, has_registry=False)
+    names = await ask("/subjects", "")
+    if names is None:
+        raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the schema registry did not answer")
+    names = [name for name in names if text.lower() in name.lower()]
+    subjects = []
+    for name in names[:SUBJECTS_MAX]:
+        latest = await ask(f"/subjects/{quote(name, safe='')}/versions/latest", "")
+        # A subject can be deleted meanwhile.
+        if latest is not None:
+            kind = latest.get("schemaType", "AVRO")
+            subjects.append(SubjectView(name, latest["version"], latest["id"], kind, latest["schema"]))
+    return SubjectList(subjects, len(names))
+
+
+def schemas_page(view: SubjectList, text: str, *, can_change: bool) -> Html:
+    if not view.has_registry:
+        reason = "This cluster has no schema registry. To start it, set schema.registry.enable=true on every broker."
+        return page("Schemas", element("h1", "Schemas"), element("p", reason, class_="empty"), section="schemas")
+    if view.subjects:
+        results = table(("Subject", "Type", "#Version", "#Id", "Schema"), map(_row, view.subjects))
+    elif text:
+        results = element("p", "No subject has this text in its name.", class_="empty")
+    else:
+        results = element("p", "There are no schemas yet.", class_="empty")
+    return page(
+        "Schemas",
+        element("h1", "Schemas"),
+        registration() if can_change else None,
+        element("form", filter_field(text, "Filter subjects"), class_="bar", role="search", data_live=True),
+        found_line(len(view.subjects), view.found, "subject"),
+        element("div", results, id="results"),
+        section="schemas",
+    )
+
+
+def _row(each: SubjectView) -> Sequence[object]:
+    text = each.schema if each.type == "PROTOBUF" else indent(each.schema, CHARACTERS_MAX)
+    shown = element(
+        "details",
+        element("summary", "Show"),
+        element("pre", text[:CHARACTERS_MAX], tabindex="0"),
+        element("p", "Only the beginning is shown.", class_="quiet") if len(text) > CHARACTERS_MAX else None,
+        class_="more",
+    )
+    return subject_link(each.subject), each.type, each.version, each.id, shown

@@ -1,0 +1,264 @@
+"""A subject of the schema registry: two of its versions side by side, and new versions."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from http import HTTPStatus
+from urllib.parse import quote
+
+from millstream.broker.extensions.admin.sources import CallRegistry
+from millstream.broker.extensions.console.messages.contents import indent
+from millstream.broker.extensions.console.parameters import whole_number
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import action, deletion, labelled, page, select, text_field
+from millstream.broker.extensions.console.schemas.schema_refusals import TYPES, explain_refusal
+from millstream.broker.extensions.console.topics.topic_actions import require_name
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.metadata import SCHEMAS
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import WRITE_TOPIC
+
+LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
+# Pairs of lines that are compared. With more, everything between the first and the last difference is marked.
+COMPARISONS_MAX = 500_000
+CHARACTERS_MAX = 200_000
+# Shorter equal parts of two versions are not folded.
+FOLDED_LINES_MIN = 20
+LINES_AROUND_CHANGE = 3
+
+
+@dataclass(frozen=True, slots=True)
+class VersionView:
+    version: int
+    id: int
+    type: str
+    schema: str
+
+
+@dataclass(frozen=True, slots=True)
+class SubjectVersions:
+    """What the page of a subject shows.
+
+    `left` is the older one of the versions that are compared. None if there is only one."""
+
+    subject: str
+    versions: list[int]
+    left: VersionView | None
+    right: VersionView
+    compatibility: str
+
+
+async def subject_versions(ask: AskRegistry | None, subject: str, parameters: Mapping[str, str]) -> SubjectVersions:
+    """The versions `left` and `right`, or else the last two. Raises HttpError."""
+    path = f"/subjects/{quote(subject, safe='')}/versions"
+    versions = None if ask is None else await ask(path, "")
+    if ask is None or not versions:
+        reason = "" if ask is None or versions == [] else ", or the schema registry did not answer"
+        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no subject {subject}{reason}")
+
+    async def view(version: int) -> VersionView:
+        found = await ask(f"{path}/{version}", "") if version in versions else None
+        if found is None:
+            raise HttpError(HTTPStatus.NOT_FOUND, f"subject {subject} has no version {version}")
+        return VersionView(found["version"], found["id"], found.get("schemaType", "AVRO"), found["schema"])
+
+    right = whole_number(parameters, "right") or versions[-1]
+    earlier = [each for each in versions if each < right]
+    left = whole_number(parameters, "left") or (earlier[-1] if earlier else None)
+    config = await ask(f"/config/{quote(subject, safe='')}", "defaultToGlobal=true") or {}
+    older = None if left is None else await view(left)
+    return SubjectVersions(subject, versions, older, await view(right), config.get("compatibilityLevel", ""))
+
+
+async def register(visitor: Visitor, form: Mapping[str, str], call_registry: CallRegistry | None) -> str:
+    """Register a version, which the registry first compares with the earlier ones. Returns the subject."""
+    visitor.require(WRITE_TOPIC, SCHEMAS)
+    if call_registry is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, "this cluster has no schema registry (schema.registry.enable)")
+    for name in ("subject", "schema"):
+        if not form.get(name, "").strip():
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"{name} is missing")
+    subject, kind = form["subject"], form.get("type") or "AVRO"
+    content = {"schema": form["schema"].replace("\r\n", "\n"), "schemaType": kind}
+    try:
+        await call_registry(f"/subjects/{quote(subject, safe='')}/versions", "", json.dumps(content).encode())
+    except HttpError as error:
+        reason = str(error)
+        if error.status == HTTPStatus.CONFLICT:
+            reason = await explain_refusal(call_registry, subject, kind, content["schema"], reason)
+        raise HttpError(error.status, f"the schema was not registered: {reason}") from None
+    return subject
+
+
+async def change_subject(
+    visitor: Visitor, subject: str, what: str, form: Mapping[str, str], call_registry: CallRegistry | None
+) -> None:
+    """Change a subject. `what` is `compatibility` to set the level, or `delete`. Raises HttpError."""
+    visitor.require(WRITE_TOPIC, SCHEMAS)
+    if call_registry is None or what not in ("compatibility", "delete"):
+        raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
+    name = quote(subject, safe="")
+    if what == "delete":
+        require_name(form, subject)
+        await call_registry(f"/subjects/{name}", "", method="DELETE")
+    else:
+        body = json.dumps({"compatibility": form.get("level", "")}).encode()
+        await call_registry(f"/config/{name}", "", body, "PUT")
+
+
+def registration(subject: str = "", kind: str = "AVRO", text: str = "") -> Html:
+    return action(
+        "Register a new version" if subject else "Register a schema",
+        "/schemas",
+        element("p", "It is only registered if it is compatible with the earlier versions.", class_="quiet"),
+        element("input", type="hidden", name="subject", value=subject)
+        if subject
+        else labelled("Subject", text_field("subject", required=True, placeholder="orders-value")),
+        labelled("Type", select("type", TYPES.items(), kind)),
+        labelled("Schema", element("textarea", text, name="schema", rows=min(text.count("\n") + 4, 24), required=True)),
+        button="Check and register",
+    )
+
+
+def subject_page(view: SubjectVersions, *, can_change: bool) -> Html:
+    left, right = view.left, view.right
+    versions = [(str(each), str(each)) for each in reversed(view.versions)]
+    text = _text(right)
+    if left is None:
+        compared = element("pre", text, tabindex="0")
+    else:
+        old, new = _compared(_text(left), text)
+        compared = element(
+            "div",
+            *[
+                element("section", element("h2", f"Version {each.version} ", element("small", _about(each))), content)
+                for each, content in ((left, old), (right, new))
+            ],
+            class_="compared",
+        )
+    comparison = (
+        element(
+            "form",
+            labelled("Compare version", select("left", versions, str(left.version))),
+            labelled("with", select("right", versions, str(right.version))),
+            element("button", "Show"),
+            class_="bar",
+        )
+        if left is not None
+        else element("p", f"Version {right.version}, {_about(right)}", class_="quiet")
+    )
+    return page(
+        view.subject,
+        element("p", element("a", "Schemas", href="/schemas"), class_="path"),
+        element("h1", view.subject),
+        comparison,
+        compared,
+        registration(view.subject, right.type, text) if can_change and len(text) <= CHARACTERS_MAX else None,
+        *_changes(view) if can_change else (),
+        section="schemas",
+    )
+
+
+def _changes(view: SubjectVersions) -> Iterable[Html]:
+    path = address("schemas", view.subject)
+    yield action(
+        f"Compatibility: {view.compatibility.lower().replace('_', ' ')}",
+        f"{path}/compatibility",
+        element("p", "What a new version is compared with, and in which direction.", class_="quiet"),
+        labelled("Level", select("level", [(level, level) for level in LEVELS], view.compatibility)),
+        button="Change",
+    )
+    yield deletion(f"Delete {view.subject}", f"{path}/delete", view.subject)
+
+
+def _about(each: VersionView) -> str:
+    return f"{TYPES.get(each.type, each.type)}, id {each.id}"
+
+
+def _text(each: VersionView) -> str:
+    return each.schema if each.type == "PROTOBUF" else indent(each.schema, CHARACTERS_MAX)
+
+
+def _compared(old: str, new: str) -> tuple[Html, Html]:
+    """Both versions as HTML.
+
+    Lines that the other one does not have are marked, and long parts that both have are folded."""
+    left, right = old.expandtabs(4).splitlines(), new.expandtabs(4).splitlines()
+    kept_left, kept_right = common_lines(left, right)
+    folds = [] if left == right else equal_parts(kept_left, kept_right)
+    return (
+        _marked("del", left, kept_left, [(start, start + length) for start, _, length in folds]),
+        _marked("ins", right, kept_right, [(start, start + length) for _, start, length in folds]),
+    )
+
+
+def common_lines(left: Sequence[str], right: Sequence[str]) -> tuple[set[int], set[int]]:
+    """The places of the longest common subsequence in both texts.
+
+    `difflib` takes minutes for schemas with many equal lines. This takes a limited time."""
+    start, shorter = 0, min(len(left), len(right))
+    while start < shorter and left[start] == right[start]:
+        start += 1
+    end = 0
+    while end < shorter - start and left[-1 - end] == right[-1 - end]:
+        end += 1
+    kept_left = {*range(start), *range(len(left) - end, len(left))}
+    kept_right = {*range(start), *range(len(right) - end, len(right))}
+    old, new = left[start : len(left) - end], right[start : len(right) - end]
+    if len(old) * len(new) > COMPARISONS_MAX:
+        return kept_left, kept_right
+    # lengths[i][j]: that of the longest common subsequence of old[i:] and new[j:].
+    lengths = [[0] * (len(new) + 1) for _ in range(len(old) + 1)]
+    for i in reversed(range(len(old))):
+        row, below = lengths[i], lengths[i + 1]
+        for j in reversed(range(len(new))):
+            row[j] = below[j + 1] + 1 if old[i] == new[j] else max(below[j], row[j + 1])
+    i = j = 0
+    while i < len(old) and j < len(new):
+        if old[i] == new[j]:
+            kept_left.add(start + i)
+            kept_right.add(start + j)
+            i, j = i + 1, j + 1
+        elif lengths[i + 1][j] >= lengths[i][j + 1]:
+            i += 1
+        else:
+            j += 1
+    return kept_left, kept_right
+
+
+def equal_parts(kept_left: set[int], kept_right: set[int]) -> list[tuple[int, int, int]]:
+    """Parts of at least `FOLDED_LINES_MIN` equal lines, without the lines next to a difference. Each one has its place
+    in both texts, and its length. The arguments are the result of `common_lines`."""
+    parts = []
+    pairs = list(zip(sorted(kept_left), sorted(kept_right), strict=True))
+    begin = 0
+    for place in range(1, len(pairs) + 1):
+        left, right = pairs[place - 1]
+        if place == len(pairs) or pairs[place] != (left + 1, right + 1):
+            length = place - begin - 2 * LINES_AROUND_CHANGE
+            if length >= FOLDED_LINES_MIN:
+                left, right = pairs[begin]
+                parts.append((left + LINES_AROUND_CHANGE, right + LINES_AROUND_CHANGE, length))
+            begin = place
+    return parts
+
+
+def _marked(tag: str, lines: Sequence[str], kept: set[int], folds: Iterable[tuple[int, int]]) -> Html:
+    def text(start: int, end: int) -> Html:
+        marked = [lines[place] if place in kept else element(tag, lines[place]) for place in range(start, end)]
+        return element("pre", *[part for line in marked for part in (line, "\n")], tabindex="0")
+
+    parts = []
+    shown = 0
+    for start, end in folds:
+        title = element("summary", f"{end - start:,} equal lines")
+        parts += [text(shown, start), element("details", title, text(start, end), class_="more")]
+        shown = end
+    return join(*parts, text(shown, len(lines)))
+
+
+def subject_link(subject: str) -> Html:
+    return element("a", subject, href=address("schemas", subject))

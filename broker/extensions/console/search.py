@@ -1,0 +1,157 @@
+"""Finds topics, groups, schemas, users and connectors by a few letters of their names."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
+from heapq import nsmallest
+
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
+from millstream.broker.extensions.console.groups.group_views import group_names
+from millstream.broker.extensions.console.nodes import active_nodes, ask_nodes
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import page
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.metadata import SCHEMAS
+from millstream.broker.network import PeerConnection
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
+from millstream.broker.services.end_offsets import Connect
+from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest
+
+MATCHES_PER_KIND = 6
+TEXT_CHARACTERS_MAX = 250
+# Each node, Connect cluster or registry that takes longer is left out. One looks for the rest meanwhile.
+TIMEOUT_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Match:
+    kind: str
+    name: str
+    address: str
+
+
+@dataclass(frozen=True, slots=True)
+class Matches:
+    """The best matches of each kind. `notes` say what is missing."""
+
+    matches: list[Match]
+    notes: list[str]
+
+
+async def search(
+    visitor: Visitor, text: str, slices: Slices, connect: Connect, ask: AskRegistry | None, clusters: ConnectClusters
+) -> Matches:
+    """What the visitor may see, and has these letters in its name in this order."""
+    text = text[:TEXT_CHARACTERS_MAX]
+    if not text.strip():
+        return Matches([], [])
+    notes: list[str] = []
+
+    async def topics() -> list[Match]:
+        names = visitor.services.metadata.image.topics_by_name
+        found = await slices.run(_best(names, text, lambda name: visitor.may(DESCRIBE_TOPIC, name)))
+        return [Match("topic", name, address("topics", name)) for name in found]
+
+    async def groups() -> list[Match]:
+        async def ask_node(node_id: int, peer: PeerConnection) -> list[str]:
+            return await group_names(visitor, node_id, peer)
+
+        of_nodes = await ask_nodes(active_nodes(visitor.services), connect, ask_node, "Groups", notes, TIMEOUT_S)
+        names = [name for found in of_nodes for name in found]
+        found = await slices.run(_best(names, text, lambda name: visitor.may(DESCRIBE_GROUP, name)))
+        return [Match("group", name, address("groups", name)) for name in found]
+
+    async def schemas() -> list[Match]:
+        if ask is None or not visitor.may(READ_TOPIC, SCHEMAS):
+            return []
+        found = await slices.run(_best(await ask("/subjects", "") or [], text))
+        return [Match("schema", name, address("schemas", name)) for name in found]
+
+    async def users() -> list[Match]:
+        try:
+            response = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
+        except HttpError:
+            return []  # the visitor may not see them
+        found = await slices.run(_best([user.user for user in response.results], text))
+        return [Match("user", name, address("access", filter=name)) for name in found]
+
+    async def connectors() -> list[Match]:
+        if not visitor.may(DESCRIBE_CLUSTER):
+            return []
+        clusters_of: dict[str, list[str]] = {}
+        for cluster, names in (await clusters.names(notes, TIMEOUT_S)).items():
+            for name in names:
+                clusters_of.setdefault(name, []).append(cluster)
+        found = await slices.run(_best(clusters_of, text))
+        return [
+            Match("connector", name, address("connect", cluster, name))
+            for name in found
+            for cluster in clusters_of[name]
+        ]
+
+    async def limited(kind: str, find: Callable[[], Awaitable[list[Match]]]) -> list[Match]:
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                return await find()
+        except TimeoutError:
+            notes.append(f"{kind} are missing: they took longer than {TIMEOUT_S:.0f} second.")
+            return []
+
+    found = await asyncio.gather(
+        topics(),
+        groups(),
+        limited("Schemas", schemas),
+        limited("Users", users),
+        connectors(),
+    )
+    return Matches([match for matches in found for match in matches], notes)
+
+
+def _best(names: Iterable[str], text: str, is_visible: Callable[[str], bool] = lambda _: True) -> Steps[list[str]]:
+    """Names that begin with the text come first, then those with a word that does, then those that contain it.
+
+    Phones add a space after a word. So names without the spaces around the text are found, too, after the others."""
+    typed = text.lower()
+    wanted = typed.strip()
+    word = re.compile(rf"[^a-z0-9]{re.escape(wanted)}")
+    found = []
+    for name in names:
+        yield
+        lower = name.lower()
+        if not _has_letters(lower, wanted) or not is_visible(name):
+            continue
+        rank = 0 if lower.startswith(wanted) else 1 if word.search(lower) else 2 if wanted in lower else 3
+        found.append((typed not in lower, rank, len(name), name))
+    return [name for *_, name in nsmallest(MATCHES_PER_KIND, found)]
+
+
+def _has_letters(name: str, wanted: str) -> bool:
+    """Whether the name has these letters in this order. A regular expression could take for ever."""
+    position = 0
+    for letter in wanted:
+        position = name.find(letter, position) + 1
+        if not position:
+            return False
+    return True
+
+
+def search_page(view: Matches, text: str) -> Html:
+    rows = [
+        element(
+            "li",
+            element("a", element("span", match.name), " ", element("small", match.kind), href=match.address),
+        )
+        for match in view.matches
+    ]
+    if not rows:
+        rows = [
+            element("li", "Nothing has these letters in its name." if text.strip() else "Type a few letters above.")
+        ]
+    rows += [element("li", note, class_="quiet") for note in view.notes]
+    return page("Find", element("h1", "Find"), element("ul", *rows, class_="matches"), searched=text)

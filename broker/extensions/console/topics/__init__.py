@@ -1,0 +1,1 @@
+"""The pages about topics: partitions, settings, and changes of them."""

@@ -1,0 +1,210 @@
+"""Offsets and sizes of partitions in the whole cluster.
+
+They come from this node where it has an in-sync replica, and otherwise from the leaders.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import OrderedDict
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.messages.topic_client import EARLIEST
+from millstream.broker.extensions.console.nodes import ask_nodes
+from millstream.broker.metadata import NO_LEADER, TopicImage
+from millstream.broker.network import PeerConnection
+from millstream.broker.services import Services
+from millstream.broker.services.end_offsets import LATEST, PARTITIONS_PER_REQUEST, TIMEOUT_MS, Connect, list_offsets
+from millstream.protocol import TopicPartition
+from millstream.protocol.messages.replicas import (
+    DescribableLogDirTopic,
+    DescribeLogDirsRequest,
+    DescribeLogDirsResponse,
+)
+
+# How many partitions one page requests from other nodes.
+REQUESTED_MAX = 10_000
+DESCRIBE_LOG_DIRS_VERSION = 1
+# The order of more topics than this can be some seconds old.
+MANY_TOPICS = 1_000
+ORDER_AGE_MAX_S = 15.0
+# The shortest interval of a rate. Several browsers must not shorten the time that is measured.
+INTERVAL_MIN_S = 1.0
+# The longest interval of a rate. After a longer pause, the average would say little about the present.
+AGE_MAX_S = 300.0
+
+
+class PartitionLog(NamedTuple):
+    """The offsets and size of one partition. `end_offset` is the high watermark."""
+
+    start_offset: int
+    end_offset: int
+    size_bytes: int
+
+
+@dataclass(slots=True)
+class PartitionLogs:
+    """The offsets and sizes of many partitions.
+
+    `notes` say which partitions are missing, and why. Those without a leader are missing, too.
+
+    `records_per_second` is by topic. Only `LogReader.read_with_rates` fills it, for topics without missing partitions
+    that an earlier visit has read, too."""
+
+    found: dict[TopicPartition, PartitionLog] = field(default_factory=dict)
+    records_per_second: dict[str, float] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+
+class LogReader:
+    def __init__(self, services: Services, connect: Connect, slices: Slices) -> None:
+        self._services = services
+        self._connect = connect
+        self._slices = slices
+        self._rates = WriteRates()
+        # When `read_for_order` last read many topics, which ones, and what it found.
+        self._recent: tuple[float, Sequence[TopicImage], PartitionLogs] | None = None
+
+    async def read(self, topics: Sequence[TopicImage]) -> PartitionLogs:
+        logs = PartitionLogs()
+        of_leader = await self._slices.run(_read_here(self._services, topics, logs))
+
+        async def ask(leader: int, peer: PeerConnection) -> dict[TopicPartition, PartitionLog]:
+            return await _ask_leader(peer, of_leader[leader])
+
+        for found in await ask_nodes(of_leader, self._connect, ask, "Records and sizes", logs.notes):
+            logs.found |= found
+        return logs
+
+    async def read_for_order(self, topics: Sequence[TopicImage]) -> PartitionLogs:
+        """Like `read`, but cached for many topics.
+
+        For sorting them, numbers that are a few seconds old are good enough."""
+        time_s = time.monotonic()
+        if len(topics) <= MANY_TOPICS:
+            return await self.read(topics)
+        if self._recent is None or time_s - self._recent[0] > ORDER_AGE_MAX_S or self._recent[1] != topics:
+            self._recent = time_s, topics, await self.read(topics)
+        return self._recent[2]
+
+    async def read_with_rates(self, topics: Sequence[TopicImage]) -> PartitionLogs:
+        time_s = time.monotonic()
+        logs = await self.read(topics)
+        await self._slices.run(_measure_rates(topics, logs, self._rates, time_s))
+        return logs
+
+
+def _read_here(
+    services: Services, topics: Sequence[TopicImage], logs: PartitionLogs
+) -> Steps[dict[int, list[TopicPartition]]]:
+    """Add what this node knows to `logs`. Returns the other partitions by leader."""
+    of_leader: dict[int, list[TopicPartition]] = {}
+    requested = 0
+    for topic in topics:
+        here = services.partitions.of_topic(topic.name)
+        for assigned in topic.partitions:
+            key = topic.name, assigned.partition
+            replica = here.get(assigned.partition)
+            if replica is not None and services.node_id in assigned.isr:
+                logs.found[key] = PartitionLog(replica.log_start_offset, replica.high_watermark, replica.log.size_bytes)
+            elif assigned.leader != NO_LEADER:
+                requested += 1
+                if requested <= REQUESTED_MAX:
+                    of_leader.setdefault(assigned.leader, []).append(key)
+            yield
+    if requested > REQUESTED_MAX:
+        logs.notes.append(
+            f"Records and sizes of {requested - REQUESTED_MAX:,} partitions are missing, because other nodes have too "
+            "many. Filter the topics to see them."
+        )
+    return of_leader
+
+
+def _measure_rates(topics: Sequence[TopicImage], logs: PartitionLogs, rates: WriteRates, time_s: float) -> Steps[None]:
+    for topic in topics:
+        records = 0
+        is_complete = True
+        for assigned in topic.partitions:
+            log = logs.found.get((topic.name, assigned.partition))
+            if log is None:
+                is_complete = False
+                break
+            records += log.end_offset
+            yield
+        rate = rates.add(topic.topic_id, records, time_s) if is_complete else None
+        if rate is not None:
+            logs.records_per_second[topic.name] = rate
+        yield
+
+
+async def _ask_leader(peer: PeerConnection, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, PartitionLog]:
+    starts = await list_offsets(peer, partitions, EARLIEST)
+    ends = await list_offsets(peer, partitions, LATEST)
+    sizes = await _sizes(peer, partitions)
+    return {
+        key: PartitionLog(starts[key], ends[key], sizes[key])
+        for key in partitions
+        if key in starts and key in ends and key in sizes
+    }
+
+
+async def _sizes(peer: PeerConnection, partitions: Sequence[TopicPartition]) -> dict[TopicPartition, int]:
+    found = {}
+    for start in range(0, len(partitions), PARTITIONS_PER_REQUEST):
+        topics: dict[str, DescribableLogDirTopic] = {}
+        for topic, index in partitions[start : start + PARTITIONS_PER_REQUEST]:
+            topics.setdefault(topic, DescribableLogDirTopic(topic=topic)).partitions.append(index)
+        request = DescribeLogDirsRequest(topics=list(topics.values()))
+        response = await peer.send(
+            request, DescribeLogDirsResponse, version=DESCRIBE_LOG_DIRS_VERSION, timeout_ms=TIMEOUT_MS
+        )
+        for directory in response.results:
+            for answered in directory.topics:
+                for each in answered.partitions:
+                    found[answered.name, each.partition_index] = each.partition_size
+    return found
+
+
+class _Reading(NamedTuple):
+    time_s: float
+    records: int
+
+
+class WriteRates:
+    """How many records are written to each topic, from the end offsets that successive visits read.
+
+    Nothing is measured between visits. Browsers request the page again every few seconds, so it soon has rates."""
+
+    def __init__(self) -> None:
+        # Up to two readings by topic id, the older one first. The topic that was read last is at the end.
+        self._topics: OrderedDict[bytes, tuple[_Reading, ...]] = OrderedDict()
+
+    def __len__(self) -> int:
+        return len(self._topics)
+
+    def add(self, topic_id: bytes, records: int, time_s: float) -> float | None:
+        """Returns the records per second since an earlier visit, or None if there was none.
+
+        `records`: all records that were ever written, the sum of the end offsets. `time_s` is from a monotonic clock.
+        """
+        self._forget(time_s)
+        readings = self._topics.pop(topic_id, ())
+        if readings and time_s - readings[-1].time_s > AGE_MAX_S:
+            readings = ()
+        if not readings or time_s - readings[-1].time_s >= INTERVAL_MIN_S:
+            readings = (*readings[-1:], _Reading(time_s, records))
+        self._topics[topic_id] = readings
+        if len(readings) < 2:
+            return None
+        # An unclean election can take back records.
+        return max(0, records - readings[0].records) / (time_s - readings[0].time_s)
+
+    def _forget(self, time_s: float) -> None:
+        """Remove up to two old topics. Each call adds at most one, so the deleted topics do not collect."""
+        for _ in range(2):
+            oldest = next(iter(self._topics.values()), None)
+            if oldest is not None and time_s - oldest[-1].time_s > AGE_MAX_S:
+                self._topics.popitem(last=False)

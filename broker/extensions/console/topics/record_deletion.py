@@ -1,0 +1,231 @@
+"""Deletes the records of a topic before an offset or a time, or all of them, after a preview of what is lost."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from http import HTTPStatus
+from typing import Annotated
+
+import msgspec
+
+from millstream.broker.config import topic_value
+from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
+from millstream.broker.extensions.console.parameters import OFFSET_MAX, milliseconds, unused_field, whole_number
+from millstream.broker.extensions.console.rendering.html import Html, address, element
+from millstream.broker.extensions.console.rendering.layout import (
+    confirmation,
+    labelled,
+    number,
+    number_field,
+    page,
+    select,
+    table,
+)
+from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX, require_name
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.metadata import TopicImage, name_some
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.text import count_text
+
+DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
+
+Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
+Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
+
+
+class Before(StrEnum):
+    """Which records are deleted."""
+
+    END = "end"
+    TIME = "time"
+    OFFSET = "offset"
+
+
+CHOICES = {Before.END: "All of them", Before.TIME: "Those before a time", Before.OFFSET: "Those before an offset"}
+
+
+@dataclass(frozen=True, slots=True)
+class LostRecords:
+    """What one partition loses: the records from `first` up to `before`, which is exclusive."""
+
+    partition: int
+    first: int
+    before: int
+
+
+@dataclass(frozen=True, slots=True)
+class DeletionPlan:
+    """The preview of a deletion of records.
+
+    It lists only partitions that lose records. `notes` say which ones cannot be asked, and why.
+
+    `emptied` are the partitions that lose all of their messages. With `is_everything`, the topic keeps none."""
+
+    topic: str
+    lost: list[LostRecords]
+    notes: list[str]
+    emptied: list[int]
+    is_everything: bool
+
+
+async def plan_deletion(
+    visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str], connect: Connect
+) -> DeletionPlan:
+    """What `before`, `time`, `offset` and `partition` would delete. Raises HttpError."""
+    _require_deletion(visitor, topic)
+    before = next((each for each in Before if each == parameters.get("before", Before.END)), None)
+    if before is None:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"before must be one of {', '.join(Before)}")
+    if reason := unused_field(parameters, "before", before, CHOICES):
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+    limit = milliseconds(parameters, "time") if before is Before.TIME else whole_number(parameters, "offset")
+    if limit is None and before is not Before.END:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"type the {before} before which messages are deleted")
+    only = whole_number(parameters, "partition")
+    if only is not None and only >= len(topic.partitions):
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {only}")
+    client = TopicClient(topic, connect)
+    try:
+        starts = await client.offsets(range(len(topic.partitions)) if only is None else [only], EARLIEST)
+        ends = await client.offsets(starts, LATEST)
+        at_time = await client.offsets(ends, limit or 0) if before is Before.TIME else {}
+    finally:
+        client.close()
+    if before is Before.OFFSET:
+        _require_within(topic, dict.fromkeys(ends, limit or 0), ends)
+    lost = []
+    for partition, end in sorted(ends.items()):
+        wanted = end
+        if before is Before.OFFSET:
+            wanted = limit or 0
+        elif before is Before.TIME and partition not in at_time:
+            continue
+        elif at_time.get(partition, -1) >= 0:
+            # ListOffsets answers -1 if all messages are older.
+            wanted = at_time[partition]
+        if wanted > starts[partition]:
+            lost.append(LostRecords(partition, starts[partition], wanted))
+    emptied = [each.partition for each in lost if each.before == ends[each.partition]]
+    kept = [partition for partition, end in ends.items() if end > starts[partition] and partition not in emptied]
+    is_everything = bool(emptied) and not kept and len(ends) == len(topic.partitions)
+    return DeletionPlan(topic.name, lost, client.notes, emptied, is_everything)
+
+
+async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str, str], connect: Connect) -> None:
+    """Delete the records before the offsets of a plan. The field `offsets` is JSON: {"0": 120, "1": 99}."""
+    _require_deletion(visitor, topic)
+    require_name(form, topic.name)
+    try:
+        offsets = msgspec.json.decode(form.get("offsets", ""), type=dict[Partition, Offset])
+    except msgspec.DecodeError as error:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f'offsets must look like {{"0": 120, "1": 99}}: {error}') from None
+    unknown = [partition for partition in offsets if partition >= len(topic.partitions)]
+    if unknown:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {unknown[0]}")
+    client = TopicClient(topic, connect)
+    try:
+        ends = await client.offsets(offsets, LATEST)
+        _require_within(topic, offsets, ends)
+        # The notes name the partitions whose end is unknown.
+        await client.delete_records({partition: offsets[partition] for partition in ends})
+    finally:
+        client.close()
+    if client.notes:
+        raise HttpError(HTTPStatus.BAD_REQUEST, " ".join(client.notes))
+
+
+def _require_deletion(visitor: Visitor, topic: TopicImage) -> None:
+    """Raises HttpError if the visitor may not delete records, or if the topic only has the last one of each key."""
+    visitor.require(DELETE_RECORDS, topic.name)
+    services = visitor.services
+    policy = topic_value(services.config, services.metadata.image.topic_configs(topic.name), "cleanup.policy")
+    assert isinstance(policy, tuple)
+    if "delete" not in policy:
+        reason = (
+            f"{topic.name} keeps the last message of each key. To delete messages, set cleanup.policy to "
+            "compact,delete first. To remove one key, send a message with this key and no value"
+        )
+        raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+
+
+def _require_within(topic: TopicImage, offsets: Mapping[int, int], ends: Mapping[int, int]) -> None:
+    """Raises HttpError if an offset is beyond the end of its partition, as `millstream records delete` does."""
+    beyond = [partition for partition in sorted(ends) if offsets[partition] > ends[partition]]
+    if not beyond:
+        return
+    reason = f"{topic.name}-{beyond[0]} ends at the offset {ends[beyond[0]]}, so nothing was deleted"
+    if long_enough := [str(partition) for partition in sorted(ends.keys() - beyond)]:
+        reason += f". These partitions are long enough: {name_some(long_enough)}"
+    raise HttpError(HTTPStatus.BAD_REQUEST, reason)
+
+
+def deletion_form(topic: str, partition_field: Html) -> Html:
+    """The form that deletes messages. Its button only shows a preview."""
+    return element(
+        "details",
+        element("summary", "Delete messages"),
+        element(
+            "form",
+            labelled("Messages", select("before", [(each.value, text) for each, text in CHOICES.items()], "")),
+            labelled("Time (UTC)", element("input", type="datetime-local", name="time", step="1")),
+            labelled("Offset", number_field("offset")),
+            labelled("Partition", partition_field),
+            element("button", "Preview"),
+            action=address("topics", topic, "deletion"),
+            class_="fields",
+        ),
+        class_="action",
+    )
+
+
+def deletion_page(plan: DeletionPlan) -> Html:
+    count = sum(each.before - each.first for each in plan.lost)
+    messages = count_text(count, "message")
+    offsets = json.dumps({str(each.partition): each.before for each in plan.lost})
+    name = plan.topic
+    if plan.lost:
+        content = [
+            element("p", f"{_loss(plan, messages)} Nobody can restore them.", class_="problem"),
+            element(
+                "form",
+                element("input", type="hidden", name="offsets", value=offsets),
+                confirmation(name),
+                element("button", f"Delete {messages}", class_="dangerous"),
+                element("a", "Cancel", href=address("topics", name), class_="button"),
+                method="post",
+                action=address("topics", name, "deletion"),
+                class_="bar",
+            ),
+            table(
+                ("Partition", "#Messages", "#First one", "#Last one"),
+                [
+                    (each.partition, number(each.before - each.first), number(each.first), number(each.before - 1))
+                    for each in plan.lost
+                ],
+            ),
+        ]
+    else:
+        content = [element("p", "There are no such messages, so nothing would be deleted.", class_="empty")]
+    return page(
+        "Delete messages",
+        element("p", element("a", name, href=address("topics", name)), class_="path"),
+        element("h1", "Delete messages"),
+        *[element("p", note, class_="problem") for note in plan.notes],
+        *content,
+        section="topics",
+    )
+
+
+def _loss(plan: DeletionPlan, messages: str) -> str:
+    amount = f"{messages} in {count_text(len(plan.lost), 'partition')}"
+    if plan.is_everything:
+        return f"{plan.topic} will lose all of its messages: {amount}."
+    if not plan.emptied:
+        return f"{plan.topic} will lose {amount}."
+    which = f"partition{'s' if len(plan.emptied) > 1 else ''} {name_some([str(each) for each in plan.emptied])}"
+    return f"{plan.topic} will lose {amount}, including all messages of {which}."

@@ -1,0 +1,51 @@
+"""How long the records of a topic stay."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+
+from millstream.broker.config import BrokerConfig, topic_value
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.security import Operation, Permission, Resource
+
+DESCRIBE_TOPIC_CONFIGS = Permission(Resource.TOPIC, Operation.DESCRIBE_CONFIGS)
+# Settings with values above this have no limit.
+UNLIMITED = 2**62
+
+
+@dataclass(frozen=True, slots=True)
+class Retention:
+    """The settings in effect, as Kafka writes them: -1 is no limit, and `retention_bytes` counts for each partition."""
+
+    cleanup_policy: str
+    retention_ms: int
+    retention_bytes: int
+
+    @property
+    def is_compacted(self) -> bool:
+        return "compact" in self.cleanup_policy
+
+    def limits(self) -> tuple[float, float]:
+        """The age in milliseconds and the size in bytes from which on records are deleted. Infinite without a limit."""
+        if "delete" not in self.cleanup_policy:
+            return math.inf, math.inf
+        return _limit(self.retention_ms), _limit(self.retention_bytes)
+
+
+def _limit(value: int) -> float:
+    return value if 0 <= value < UNLIMITED else math.inf
+
+
+def topic_retention(visitor: Visitor, config: BrokerConfig, topic: str) -> Retention | None:
+    """The retention settings of a topic. None if the visitor may not see the settings."""
+    if not visitor.may(DESCRIBE_TOPIC_CONFIGS, topic):
+        return None
+    own_values = visitor.services.metadata.image.topic_configs(topic)
+    policy = topic_value(config, own_values, "cleanup.policy")
+    time_ms = topic_value(config, own_values, "retention.ms")
+    size_bytes = topic_value(config, own_values, "retention.bytes")
+    assert isinstance(policy, tuple)
+    assert isinstance(time_ms, int)
+    assert isinstance(size_bytes, int)
+    return Retention(",".join(policy), time_ms, size_bytes)

@@ -1,0 +1,341 @@
+"""Copies topics: their settings at once, and their messages in the background if wanted.
+
+The messages of each partition are copied in their order, up to the end that it had at the beginning. Keys, headers and
+times stay. Messages of open and aborted transactions are left out. The writer is idempotent, so nothing is written
+twice when a leader moves. Copying takes at most half of the time, so that clients are served meanwhile. A copy lives in
+the memory of this node: it ends with the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from http import HTTPStatus
+from typing import TypeVar
+
+from millstream.broker.config import topic_value
+from millstream.broker.event_loop.background import growing_pause_s
+from millstream.broker.extensions.console.cluster.cluster_views import CopyProgress
+from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
+from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
+from millstream.broker.extensions.console.topics.retention import DESCRIBE_TOPIC_CONFIGS
+from millstream.broker.extensions.console.topics.topic_actions import TIMEOUT_MS
+from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.metadata import TopicImage
+from millstream.broker.network.http import HttpError
+from millstream.broker.partition import IsolationLevel
+from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
+from millstream.broker.services import Services
+from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from millstream.protocol.messages.transactions import InitProducerIdRequest
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, build_batch, read_batch_header
+
+logger = logging.getLogger(__name__)
+
+# Topics that this node copies at the same time, and copies whose result it remembers.
+RUNNING_MAX = 2
+KEPT_MAX = 20
+# How long the page of a new topic says that it is complete.
+SHOWN_S = 600.0
+# The size of a batch before compression, unless the topic only accepts smaller ones.
+BATCH_BYTES = 512 * 1024
+# What a record has at most besides its key, value and headers, and a header besides its name and value.
+RECORD_BYTES, HEADER_BYTES = 36, 10
+# How often a step is repeated while leaders move, with growing pauses.
+ATTEMPTS_MAX = 10
+PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
+SEQUENCES = 2**31
+# These name partitions and nodes of the original.
+NOT_COPIED = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
+
+T = TypeVar("T")
+
+
+class _Stopped(Exception):
+    """Duplicating a topic cannot go on. The message says why."""
+
+
+class TopicCopies:
+    def __init__(self, services: Services, connect: Connect) -> None:
+        self._services = services
+        self._connect = connect
+        self._copies: dict[str, _Copy] = {}
+        self._beginning = asyncio.Lock()
+
+    def progress(self, topic: TopicImage) -> CopyProgress | None:
+        """How far a topic is that this node fills. None for other topics, and a while after it is complete."""
+        copy = self._copies.get(topic.name)
+        if copy is None or copy.target_id != topic.topic_id or copy.is_history:
+            return None
+        return copy.progress
+
+    def stop(self) -> None:
+        for copy in self._copies.values():
+            copy.task.cancel()
+
+    def stop_copy(self, visitor: Visitor, topic: str) -> None:
+        visitor.require(WRITE_TOPIC, topic)
+        copy = self._copies.get(topic)
+        if copy is None or not copy.progress.is_running:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"no messages are being copied to {topic} by this node")
+        copy.task.cancel()
+
+    async def begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
+        """Create the topic `to` with the settings of `source`, and its `messages` if wanted. Returns the name."""
+        # One after the other, so that requests at the same time keep to the limit.
+        async with self._beginning:
+            return await self._begin(visitor, source, form)
+
+    async def _begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
+        name, with_messages = form.get("to", "").strip(), bool(form.get("messages"))
+        visitor.require(DESCRIBE_TOPIC_CONFIGS, source.name)
+        producer_id = -1
+        if with_messages:
+            visitor.require(READ_TOPIC, source.name)
+            visitor.require(WRITE_TOPIC, name)
+            if sum(copy.progress.is_running for copy in self._copies.values()) >= RUNNING_MAX:
+                reason = f"this node copies {RUNNING_MAX} topics already. Wait until one of them is complete"
+                raise HttpError(HTTPStatus.CONFLICT, reason)
+            producer_id = (await visitor.call(InitProducerIdRequest(transactional_id=None))).producer_id
+        settings = self._services.metadata.image.topic_configs(source.name)
+        first = source.partitions[0]
+        wanted = CreatableTopic(
+            name=name,
+            num_partitions=len(source.partitions),
+            replication_factor=len(first.replicas) - len(first.removing_replicas),
+            configs=[
+                CreatableTopicConfig(name=key, value=value) for key, value in settings.items() if key not in NOT_COPIED
+            ],
+        )
+        response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
+        check(response.topics[0])
+        if name in self._copies:  # for a former topic with this name
+            self._copies.pop(name).task.cancel()
+        if with_messages:
+            while len(self._copies) >= KEPT_MAX:
+                del self._copies[next(key for key, copy in self._copies.items() if not copy.progress.is_running)]
+            created = response.topics[0].topic_id
+            self._copies[name] = _Copy(self._services, self._connect, visitor, source, name, created, producer_id)
+        return name
+
+
+class _Copy:
+    """The messages of one topic."""
+
+    def __init__(
+        self,
+        services: Services,
+        connect: Connect,
+        visitor: Visitor,
+        source: TopicImage,
+        target: str,
+        target_id: bytes,
+        producer_id: int,
+    ) -> None:
+        self.progress = CopyProgress(source.name)
+        self._services = services
+        self._connect = connect
+        self._visitor = visitor
+        self._source_id, self.target_id = source.topic_id, target_id
+        self._target = target
+        self._producer_id = producer_id
+        # By partition: the sequence number of the next record.
+        self._sequences: dict[int, int] = {}
+        self._clients: dict[bytes, TopicClient] = {}
+        loop = asyncio.get_running_loop()
+        self._clock = loop.time
+        self._ended_s = 0.0
+        self.task = loop.create_task(self._run(), name=f"copy of {source.name}")
+
+    @property
+    def is_history(self) -> bool:
+        """Whether it was complete a while ago."""
+        is_complete = not self.progress.is_running and not self.progress.error
+        return is_complete and self._clock() > self._ended_s + SHOWN_S
+
+    async def _run(self) -> None:
+        progress = self.progress
+        error = "it ended unexpectedly, see the log of this node"
+        try:
+            starts, ends = await self._retry(self._source_id, _ranges)
+            progress.total = sum(ends[partition] - starts[partition] for partition in ends)
+            for partition, end in ends.items():
+                await self._copy_partition(partition, starts[partition], end)
+            error = ""
+        except (_Stopped, HttpError) as stopped:
+            error = str(stopped)
+        except asyncio.CancelledError:
+            error = "somebody stopped it"
+            raise
+        except Exception:  # nobody awaits this task
+            logger.exception("copying topic %s to %s failed", progress.source, self._target)
+        finally:
+            progress.is_running, progress.error = False, error
+            self._ended_s = self._clock()
+            for client in self._clients.values():
+                client.close()
+
+    async def _copy_partition(self, partition: int, offset: int, end: int) -> None:
+        while offset < end:
+            began_s = self._clock()
+            # Permissions can change meanwhile.
+            self._visitor.require(READ_TOPIC, self.progress.source)
+            self._visitor.require(WRITE_TOPIC, self._target)
+            fetched = await self._fetch(partition, offset, end)
+            part, batches, compression = await asyncio.to_thread(
+                _read, fetched, partition, offset, end, self._batch_bytes()
+            )
+            if part.notes:
+                raise _Stopped(f"partition {partition}: {part.notes[0]}")
+            for records in batches:
+                await self._write(partition, records, compression)
+            self.progress.done += part.next_offset - offset
+            offset = part.next_offset
+            quota_wait_s = self._visitor.quota_wait_ms(part.size_bytes) / 1000
+            await asyncio.sleep(max(quota_wait_s, self._clock() - began_s))
+
+    def _batch_bytes(self) -> int:
+        own_values = self._services.metadata.image.topic_configs(self._target)
+        bytes_max = topic_value(self._services.config, own_values, "max.message.bytes")
+        assert isinstance(bytes_max, int)
+        return min(BATCH_BYTES, bytes_max)
+
+    async def _fetch(self, partition: int, offset: int, end: int) -> Fetched:
+        """Batches from `offset` on, or from the first one that retention has left."""
+
+        async def fetch(client: TopicClient) -> Fetched | None:
+            fetched = await client.fetch(partition, offset)
+            if fetched is None:
+                start = (await client.offsets([partition], EARLIEST)).get(partition, offset)
+                if start >= end:
+                    return Fetched(b"")
+                if start > offset:
+                    fetched = await client.fetch(partition, start)
+            # For a moment after an election, the new leader knows less to be committed than the former one. The
+            # partition then seems to end here, or its transactions seem to be open.
+            if fetched is None or fetched.aborted is None or len(fetched.data) < RECORD_BATCH_HEADER_SIZE:
+                return None
+            return fetched
+
+        return await self._retry(self._source_id, fetch)
+
+    async def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
+        sequence = self._sequences.get(partition, 0)
+        batch = await asyncio.to_thread(
+            build_batch,
+            records,
+            compression=compression,
+            producer_id=self._producer_id,
+            producer_epoch=0,
+            base_sequence=sequence,
+        )
+        await self._retry(self.target_id, lambda client: client.produce(partition, batch))
+        self._sequences[partition] = (sequence + len(records)) % SEQUENCES
+        self.progress.messages += len(records)
+
+    async def _retry(self, topic_id: bytes, step: Callable[[TopicClient], Awaitable[T | None]]) -> T:
+        """The result of `step`, which returns None if it failed, for example while a leader moves."""
+        reason = "a topic was deleted"
+        for attempt in range(1, ATTEMPTS_MAX + 1):
+            topic = self._services.metadata.image.topics_by_id.get(topic_id)
+            if topic is not None:
+                result = await step(self._client(topic))
+                if result is not None:
+                    return result
+                reason = " ".join(self._clients[topic_id].notes) or "the last messages cannot be read"
+            await asyncio.sleep(growing_pause_s(attempt, PAUSE_S, PAUSE_S_MAX))
+        raise _Stopped(reason)
+
+    def _client(self, topic: TopicImage) -> TopicClient:
+        """The client for a topic. It is replaced if leaders have changed, or if one did not answer."""
+        client = self._clients.get(topic.topic_id)
+        if client is None or client.topic is not topic or client.notes:
+            if client is not None:
+                client.close()
+            client = self._clients[topic.topic_id] = TopicClient(topic, self._connect)
+        return client
+
+
+async def _ranges(client: TopicClient) -> tuple[dict[int, int], dict[int, int]] | None:
+    """The first and the end offset of each partition. None if one of them is not known."""
+    partitions = range(len(client.topic.partitions))
+    starts = await client.offsets(partitions, EARLIEST)
+    ends = await client.offsets(partitions, LATEST, IsolationLevel.READ_COMMITTED)
+    return (starts, ends) if len(starts) == len(ends) == len(partitions) else None
+
+
+def _read(
+    fetched: Fetched, partition: int, first: int, end: int, bytes_max: int
+) -> tuple[Part, list[list[Record]], Compression]:
+    """The batches to write. Call it on a thread: a small response can have a million records."""
+    part = find_records(fetched, partition, first, end, Selection())
+    records = [found.record for found in part.found if found.transaction is None]
+    return part, list(_batches(records, bytes_max)), _compression(fetched)
+
+
+def _batches(records: Iterable[Record], bytes_max: int) -> Iterator[list[Record]]:
+    """Divide records into batches, each with offsets from 0 on, as a producer sends them.
+
+    A record that is too large has a batch of its own."""
+    batch: list[Record] = []
+    size = RECORD_BATCH_HEADER_SIZE
+    for record in records:
+        length = RECORD_BYTES + len(record.key or b"") + len(record.value or b"")
+        for name, value in record.headers:
+            length += HEADER_BYTES + len(name.encode("utf-8", "surrogateescape")) + len(value or b"")
+        if batch and size + length > bytes_max:
+            yield batch
+            batch, size = [], RECORD_BATCH_HEADER_SIZE
+        batch.append(Record(len(batch), record.timestamp, record.key, record.value, record.headers))
+        size += length
+    if batch:
+        yield batch
+
+
+def _compression(fetched: Fetched) -> Compression:
+    """The codec of the first compressed batch. Without compression, a message can be larger than the topic allows."""
+    position, data = 0, fetched.data
+    while position + RECORD_BATCH_HEADER_SIZE <= len(data):
+        header = read_batch_header(data, position)
+        if header.compression is not Compression.NONE:
+            return header.compression
+        position += header.size_bytes
+    return Compression.NONE
+
+
+def copy_form(topic: str) -> Html:
+    return action(
+        "Copy this topic",
+        address("topics", topic, "duplicate"),
+        element("p", "The new topic has the same settings, and as many partitions and replicas.", class_="quiet"),
+        labelled("Name of the new topic", topic_name_field("to")),
+        element(
+            "label",
+            element("input", type="checkbox", name="messages", value="true"),
+            "With its present messages. This goes on in the background until this node stops",
+            class_="check",
+        ),
+        button="Copy",
+    )
+
+
+def progress_section(topic: str, progress: CopyProgress, *, can_change: bool) -> Html:
+    """The progress of duplicating a topic, for the top of the new topic's page."""
+    source = element("a", progress.source, href=address("topics", progress.source))
+    if progress.is_running:
+        share = progress.done / progress.total if progress.total else 0
+        text = join("Copying from ", source, f": {progress.messages:,} messages so far, {share:.0%}.")
+        stop = button("Stop copying", address("topics", topic, "stop-copying")) if can_change else None
+        content = element("div", element("p", text), stop, class_="empty")
+    elif progress.error:
+        text = join("This copy of ", source, f" is incomplete, with {progress.messages:,} messages: ")
+        content = element(
+            "p", text, f"{progress.error.rstrip('.')}. Delete this topic, and copy it again.", class_="problem"
+        )
+    else:
+        content = element("p", f"All {progress.messages:,} messages of ", source, " are copied.", class_="fine")
+    return element("div", content, id="copying", data_refresh=REFRESH_S if progress.is_running else None)

@@ -1,0 +1,319 @@
+"""The pages about topics as HTML."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from functools import partial
+
+from millstream.broker.extensions.console.cluster.cluster_views import (
+    PARTITIONS_MAX,
+    SORT_KEYS,
+    PartitionView,
+    SettingView,
+    SortKey,
+    TopicDetails,
+    TopicList,
+    TopicQuery,
+    TopicRow,
+)
+from millstream.broker.extensions.console.cluster.moves_page import move_form
+from millstream.broker.extensions.console.groups.group_pages import group_lags
+from millstream.broker.extensions.console.groups.group_views import TopicGroups
+from millstream.broker.extensions.console.messages.message_section import messages_section
+from millstream.broker.extensions.console.messages.messages import MessageQuery, Messages
+from millstream.broker.extensions.console.rendering.html import Html, address, element, join
+from millstream.broker.extensions.console.rendering.layout import (
+    PARTITIONS_LISTED,
+    REFRESH_S,
+    UNKNOWN,
+    action,
+    cells,
+    deletion,
+    duration,
+    fact_list,
+    filter_field,
+    found_line,
+    labelled,
+    no_topics,
+    number,
+    page,
+    partition_field,
+    scrollable,
+    select,
+    setting_texts,
+    size,
+    table,
+    text_field,
+    topic_name_field,
+)
+from millstream.broker.extensions.console.topics.record_deletion import deletion_form
+from millstream.broker.extensions.console.topics.retention import Retention
+from millstream.broker.extensions.console.topics.settings import settings_section
+from millstream.broker.extensions.console.topics.topic_copies import copy_form, progress_section
+
+PERMISSIONS_MAX = 100
+
+
+def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html:
+    text, with_internal = query.text, query.with_internal
+
+    def heading(key: SortKey) -> Html:
+        is_current = key == query.sort
+        # Names are useful from A to Z, and numbers from the greatest one.
+        descending = not query.is_descending if is_current else key != "name"
+        link = address(
+            "topics", filter=text, sort=key, order="desc" if descending else "asc", internal=with_internal and "true"
+        )
+        order = ("descending" if query.is_descending else "ascending") if is_current else None
+        label = element("a", key.capitalize(), href=link)
+        return element(
+            "th", label, scope="col", aria_sort=order, class_=None if key in ("name", "retention") else "number"
+        )
+
+    names = [key.capitalize() for key in SORT_KEYS]
+    rows = [element("tr", *cells(_topic_cells(row), {1, 2, 3, 4}, names)) for row in view.topics]
+    if rows:
+        results = scrollable(
+            element(
+                "table",
+                element("thead", element("tr", *[heading(key) for key in SORT_KEYS])),
+                element("tbody", *rows),
+                class_="topics",
+            )
+        )
+    elif text:
+        results = element("p", "No topic has this text in its name.", class_="empty")
+    else:
+        results = no_topics()
+    return page(
+        "Topics",
+        element("h1", "Topics"),
+        _creation() if can_change else None,
+        element(
+            "form",
+            filter_field(text, "Filter topics"),
+            element("input", type="hidden", name="sort", value=query.sort),
+            element("input", type="hidden", name="order", value="desc" if query.is_descending else "asc"),
+            element(
+                "label",
+                element("input", type="checkbox", name="internal", value="true", checked=with_internal),
+                "Internal topics",
+                class_="check",
+            ),
+            class_="bar",
+            role="search",
+            data_live=True,
+        ),
+        found_line(len(rows), view.found, "topic"),
+        element(
+            "div",
+            *[element("p", note, class_="problem") for note in view.notes],
+            results,
+            id="results",
+            data_refresh=REFRESH_S,
+        ),
+        section="topics",
+    )
+
+
+def _creation() -> Html:
+    return action(
+        "Create a topic",
+        "/topics",
+        labelled("Name", topic_name_field("name")),
+        labelled("Partitions", text_field("partitions", type="number", min=1, placeholder="default")),
+        labelled("Replicas", text_field("replicas", type="number", min=1, placeholder="default")),
+        labelled(
+            "Settings, one in each line",
+            element("textarea", name="settings", rows=2, placeholder="cleanup.policy=compact"),
+        ),
+        button="Create",
+    )
+
+
+def _topic_cells(row: TopicRow) -> Sequence[object]:
+    states = []
+    if row.offline_partitions:
+        states.append(element("span", "offline", class_="state bad"))
+    elif row.under_replicated_partitions:
+        states.append(element("span", "out of sync", class_="state bad"))
+    return (
+        join(element("a", row.name, href=address("topics", row.name)), *states),
+        number(row.partitions),
+        number(row.records),
+        size(row.size_bytes),
+        _rate_text(row.records_per_second),
+        retention_text(row.retention, row.partitions),
+    )
+
+
+def _rate_text(records_per_second: float | None) -> str:
+    if records_per_second is None:
+        return UNKNOWN
+    if 0 < records_per_second < 10:
+        return f"{records_per_second:.1f}/s"
+    return f"{records_per_second:,.0f}/s"
+
+
+def retention_text(retention: Retention | None, partitions: int) -> str:
+    """For example "7 days", "7 days or 1.0 GB per partition", "compacted" or "for ever"."""
+    if retention is None:
+        return UNKNOWN
+    time_ms, size_bytes = retention.limits()
+    limits = []
+    if time_ms < math.inf:
+        limits.append(duration(time_ms / 1000))
+    if size_bytes < math.inf:
+        limits.append(size(int(size_bytes)) + (" per partition" if partitions > 1 else ""))
+    text = " or ".join(limits)
+    if retention.is_compacted:
+        return f"compacted, {text}" if text else "compacted"
+    return text or "for ever"
+
+
+def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, time: str, can_change: bool) -> Html:
+    row = view.summary
+    return page(
+        row.name,
+        element("p", element("a", "Topics", href="/topics"), class_="path"),
+        element("h1", row.name),
+        progress_section(row.name, view.copying, can_change=can_change) if view.copying else None,
+        fact_list(
+            ("Records", number(row.records)),
+            ("Size", size(row.size_bytes)),
+            ("Partitions", element("a", number(row.partitions), href="#partitions")),
+            ("Groups", element("a", "show", href=address("topics", row.name, "groups"))),
+            ("Settings", element("a", _changed_count(view), href="#settings")),
+        ),
+        messages_section(view, messages, query, time, can_change=can_change),
+        element(
+            "section",
+            element("h2", "Partitions"),
+            _partition_table(view),
+            _more_partitions(row) if can_change else None,
+            move_form(row.name, row.replicas) if can_change else None,
+            id="partitions",
+        ),
+        _settings_section(view, can_change=can_change),
+        _permissions_section(view.permissions),
+        copy_form(row.name) if can_change else None,
+        deletion_form(row.name, partition_field(row.partitions, "All")) if can_change else None,
+        deletion(f"Delete {row.name}", address("topics", row.name, "delete"), row.name) if can_change else None,
+        section="topics",
+    )
+
+
+def topic_groups_page(name: str, view: TopicGroups) -> Html:
+    return page(
+        f"Groups of {name}",
+        element("p", element("a", name, href=address("topics", name)), class_="path"),
+        element("h1", "Groups"),
+        *[element("p", note, class_="problem") for note in view.notes],
+        group_lags(view.groups) if view.groups else element("p", "No group reads this topic.", class_="empty"),
+        section="topics",
+    )
+
+
+def _changed_count(view: TopicDetails) -> str:
+    if not view.settings:
+        return UNKNOWN
+    changed = sum(setting.is_changed for setting in view.settings)
+    return f"{changed} changed" if changed else "defaults"
+
+
+def _more_partitions(row: TopicRow) -> Html:
+    least = row.partitions + 1
+    return action(
+        "Add partitions",
+        address("topics", row.name, "partitions"),
+        element("p", "Keys move to other partitions. Partitions cannot be removed.", class_="quiet"),
+        labelled("New number", text_field("partitions", type="number", min=least, value=least, required=True)),
+        button="Add",
+    )
+
+
+def _partition_table(view: TopicDetails) -> Html:
+    """The table of a topic's partitions.
+
+    Of many partitions, those without a leader or an in-sync replica come first. The others are folded."""
+    columns = ("Partition", "Leader", "Replicas", "In sync", "#First offset", "#End offset", "#Size")
+    row = partial(_partition_row, view.summary.name)
+    all_of_them = table(columns, map(row, view.partitions))
+    count = view.summary.partitions
+    if count <= PARTITIONS_LISTED:
+        return all_of_them
+    troubled = [each for each in view.partitions if each.leader is None or len(each.in_sync) < len(each.replicas)]
+    title = (
+        f"The first {PARTITIONS_MAX:,} of {count:,} partitions"
+        if count > PARTITIONS_MAX
+        else f"All {count:,} partitions"
+    )
+    return join(
+        table(columns, map(row, troubled[:PARTITIONS_LISTED])) if troubled else None,
+        element("details", element("summary", title), all_of_them, class_="more"),
+    )
+
+
+def _partition_row(topic: str, partition: PartitionView) -> Sequence[object]:
+    start, end = partition.start_offset, partition.end_offset
+    first, newest = number(start), number(end)
+    if start is not None and end is not None and start < end:
+        link = partial(address, "topics", topic, partition=partition.partition)
+        first = element("a", first, href=link(offset=start) + "#messages", title="Show its first messages")
+        newest = element("a", newest, href=link() + "#messages", title="Show its newest messages")
+    in_sync = ", ".join(map(str, partition.in_sync))
+    is_behind = len(partition.in_sync) < len(partition.replicas)
+    return (
+        partition.partition,
+        element("span", "none", class_="state bad") if partition.leader is None else f"Node {partition.leader}",
+        ", ".join(map(str, partition.replicas)),
+        element("span", in_sync or "none", class_="state bad") if is_behind else in_sync,
+        first,
+        newest,
+        size(partition.size_bytes),
+    )
+
+
+def _settings_section(view: TopicDetails, *, can_change: bool) -> Html:
+    def row(setting: SettingView) -> Sequence[object]:
+        return (
+            element("code", setting.name),
+            *setting_texts(setting.name, setting.value, setting.default),
+        )
+
+    columns = ("Setting", "Value", "Default")
+    settings = view.settings
+    if not settings:
+        return element("section", element("h2", "Settings"), element("p", "You may not see them.", class_="empty"))
+    return settings_section(settings, columns, row, _setting_change(view) if can_change else None)
+
+
+def _permissions_section(sentences: list[str] | None) -> Html | None:
+    if sentences is None:
+        return None
+    return element(
+        "section",
+        element("h2", "Who may read and write"),
+        element(
+            "ul",
+            *[element("li", sentence) for sentence in sentences[:PERMISSIONS_MAX]],
+            element("li", f"and {len(sentences) - PERMISSIONS_MAX:,} more")
+            if len(sentences) > PERMISSIONS_MAX
+            else None,
+        )
+        if sentences
+        else element("p", "No permission is about this topic.", class_="empty"),
+        element("p", element("a", "All permissions", href="/access"), class_="quiet"),
+    )
+
+
+def _setting_change(view: TopicDetails) -> Html:
+    return action(
+        "Change a setting",
+        address("topics", view.summary.name, "settings"),
+        element("p", "A shorter retention deletes older messages.", class_="quiet"),
+        labelled("Setting", select("name", [(setting.name, setting.name) for setting in view.settings], "")),
+        labelled("Value", text_field("value", placeholder="empty: the default")),
+        button="Change",
+    )

@@ -1,0 +1,133 @@
+"""Transactional ids of all nodes, and their present transactions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from millstream.broker.extensions.console.messages.message_section import time_text
+from millstream.broker.extensions.console.nodes import active_nodes, ask_nodes
+from millstream.broker.extensions.console.rendering.html import Html, element
+from millstream.broker.extensions.console.rendering.layout import UNKNOWN, filter_field, found_line, page, table
+from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.network import PeerConnection
+from millstream.broker.security import DESCRIBE_TOPIC, DESCRIBE_TRANSACTIONAL_ID
+from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.protocol.messages.transaction_states import (
+    DescribeTransactionsRequest,
+    DescribeTransactionsResponse,
+    ListTransactionsRequest,
+    ListTransactionsResponse,
+    TransactionState,
+)
+
+IDS_MAX = 200
+PARTITIONS_SHOWN = 5
+VERSION = 0
+# States with an open transaction. In other states, the start time is that of the last transaction.
+OPEN_STATES = {"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
+
+
+@dataclass(frozen=True, slots=True)
+class TransactionView:
+    """A transactional id and its state. `started_ms` is None if no transaction is open."""
+
+    transactional_id: str
+    coordinator: int
+    state: str
+    producer_id: int
+    producer_epoch: int
+    timeout_ms: int
+    started_ms: int | None
+    partitions: list[str]
+
+
+@dataclass(slots=True)
+class TransactionList:
+    """The first `IDS_MAX` of each node. `notes` say what is missing."""
+
+    transactions: list[TransactionView] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+async def transaction_list(visitor: Visitor, connect: Connect, text: str) -> TransactionList:
+    """The transactional ids that contain `text`, in any case."""
+    result = TransactionList()
+
+    async def ask(node_id: int, peer: PeerConnection) -> list[TransactionView]:
+        listed = await peer.send(
+            ListTransactionsRequest(), ListTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS
+        )
+        ids = [each.transactional_id for each in listed.transaction_states]
+        ids = [each for each in ids if text.lower() in each.lower()]
+        ids = sorted(each for each in ids if visitor.may(DESCRIBE_TRANSACTIONAL_ID, each))
+        if len(ids) > IDS_MAX:
+            result.notes.append(f"Node {node_id} has {len(ids):,} such ids. The first {IDS_MAX} are shown.")
+        request = DescribeTransactionsRequest(transactional_ids=ids[:IDS_MAX])
+        described = await peer.send(request, DescribeTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
+        return [_view(visitor, each, node_id) for each in described.transaction_states if not each.error_code]
+
+    found = await ask_nodes(active_nodes(visitor.services), connect, ask, "The transactions", result.notes)
+    result.transactions = sorted((each for views in found for each in views), key=lambda each: each.transactional_id)
+    return result
+
+
+def _view(visitor: Visitor, state: TransactionState, node_id: int) -> TransactionView:
+    topics = [topic for topic in state.topics if visitor.may(DESCRIBE_TOPIC, topic.topic)]
+    return TransactionView(
+        transactional_id=state.transactional_id,
+        coordinator=node_id,
+        state=state.transaction_state,
+        producer_id=state.producer_id,
+        producer_epoch=state.producer_epoch,
+        timeout_ms=state.transaction_timeout_ms,
+        started_ms=state.transaction_start_time_ms if state.transaction_state in OPEN_STATES else None,
+        partitions=[f"{topic.topic}-{partition}" for topic in topics for partition in topic.partitions],
+    )
+
+
+def transactions_page(view: TransactionList, text: str) -> Html:
+    if view.transactions:
+        columns = (
+            "Transactional id",
+            "State",
+            "Open since (UTC)",
+            "Partitions",
+            "#Producer id",
+            "#Epoch",
+            "Coordinator",
+        )
+        content = table(columns, map(_row, view.transactions))
+    elif text:
+        content = element("p", "No transactional id has this text.", class_="empty")
+    else:
+        content = element("p", "No producer has used transactions yet.", class_="empty")
+    return page(
+        "Transactions",
+        element("h1", "Transactions"),
+        element("form", filter_field(text, "Filter transactional ids"), class_="bar", role="search", data_live=True),
+        found_line(len(view.transactions), len(view.transactions), "transactional id"),
+        element("div", *[element("p", note, class_="problem") for note in view.notes], content, id="results"),
+        element(
+            "p",
+            "Readers with isolation.level=read_committed wait for open transactions. ",
+            element("code", "millstream transactions find-hanging"),
+            " finds those that nobody will end.",
+            class_="quiet",
+        ),
+        section="transactions",
+    )
+
+
+def _row(each: TransactionView) -> Sequence[object]:
+    shown = ", ".join(each.partitions[:PARTITIONS_SHOWN])
+    more = len(each.partitions) - PARTITIONS_SHOWN
+    return (
+        each.transactional_id,
+        element("span", each.state, class_="state"),
+        UNKNOWN if each.started_ms is None else time_text(each.started_ms),
+        f"{shown} and {more} more" if more > 0 else shown or UNKNOWN,
+        each.producer_id,
+        each.producer_epoch,
+        f"Node {each.coordinator}",
+    )

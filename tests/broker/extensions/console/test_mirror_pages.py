@@ -1,0 +1,92 @@
+"""Mirrors in the console: how far they are, and their control."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Producer
+from support.processes.console_client import ConsoleClient, console_url
+
+import millstream
+from millstream.broker.client.mirrors import Event, MirrorStatus, PartitionStatus, Skipped, TopicStatus, Totals
+from millstream.broker.extensions.console.mirror_pages import MirrorPlan, mirror_page, mirrors_page, plan_page
+from millstream.broker.tools.cli.app import run
+
+
+def test_thousands_of_partitions_are_on_several_pages() -> None:
+    partitions = [PartitionStatus(number, "MIRRORING") for number in range(200)]
+    topics = [TopicStatus("orders", "MIRRORING", partitions=partitions)]
+    mirror = MirrorStatus("main", topics=topics, totals=Totals(partitions=10_000, states={"MIRRORING": 1}))
+
+    page = mirror_page(mirror, can_change=True, skip=200)
+
+    assert "Partitions 201 to 400 of 10,000." in page
+    assert 'href="/mirrors/main?skip=0"' in page
+    assert 'href="/mirrors/main?skip=400"' in page
+    assert len(page.encode()) < 200_000
+
+
+def test_pages_say_what_failed_and_what_the_copy_lacks() -> None:
+    event = Event("lost", 0, 5, 9, "4 records <b>were deleted</b> at the source.")
+    failed = PartitionStatus(0, "FAILED", reason="Two histories.", retry_in_ms=5000, lost_records=4, events=[event])
+    behind = PartitionStatus(1, "MIRRORING", lag=1200, behind_ms=90_000, end_offset=10, source_end_offset=1210)
+    mirror = MirrorStatus(
+        "main",
+        "kafka.example:9092",
+        problem="No answer from kafka.example.",
+        skipped=[Skipped("topic", "odd/name", "Its name is not valid here.")],
+        topics=[TopicStatus("orders", "FAILED", partitions=[failed, behind])],
+        totals=Totals(1, 2, {"FAILED": 1}, 1200, 90_000, 4),
+    )
+
+    listed, page = mirrors_page([mirror]), mirror_page(mirror, can_change=True)
+
+    assert "source not reachable" in listed
+    assert "1,200" in listed
+    assert "Two histories. The next attempt is in 5 s." in page
+    assert "&lt;b&gt;were deleted" in page
+    assert "Its name is not valid here." in page
+
+
+@pytest.mark.parametrize("action", ["promote", "failover", "recover"])
+def test_change_that_is_final_needs_the_name_of_the_mirror(action: str) -> None:
+    page = plan_page(MirrorPlan("main", action, ".*", ["orders"], [], []))
+
+    assert 'name="confirm"' in page
+    assert 'name="confirm"' not in plan_page(MirrorPlan("main", "pause", ".*", ["orders"], [], []))
+
+
+@pytest.mark.slow
+def test_mirror_is_shown_paused_and_resumed(tmp_path: Path) -> None:
+    settings = {"admin.port": 0}
+    with millstream.Cluster() as source, millstream.Cluster(settings=settings) as target:
+        console = ConsoleClient(console_url(Path(target.directory) / "node-1" / "node.log"))
+        assert console.view("/mirrors")["mirrors"] == []
+        source.create_topic("orders", partitions=1)
+        producer = Producer({"bootstrap.servers": source.bootstrap})
+        producer.produce("orders", "first")
+        assert producer.flush(60) == 0
+        create = ["mirrors", "create", "main", "-b", target.bootstrap, "--from", source.bootstrap, "--topics", "orders"]
+        assert run(create) == 0
+
+        def state() -> tuple[str, int]:
+            [mirror] = console.view("/mirrors/main")["mirrors"]
+            [partition] = mirror["topics"][0]["partitions"]
+            return partition["state"], partition.get("end_offset", -1)
+
+        while state() != ("MIRRORING", 1):
+            pass
+        assert "orders" in console.page("/mirrors/main")
+        plan = console.view("/mirrors/main/change?action=pause")
+        assert (plan["refusals"], plan["concerned"]) == ([], ["orders"])
+        console.change("/mirrors/main", action="pause")
+        while state()[0] != "PAUSED":
+            pass
+        console.change("/mirrors/main", action="resume", topics="orders")
+        while state()[0] != "MIRRORING":
+            pass
+        assert "action must be one of" in console.refusal("/mirrors/main", {"action": "x"})[1]
+        for action in ("promote", "failover", "recover"):
+            assert "type its name: main" in console.refusal("/mirrors/main", {"action": action})[1]
+        assert console.refusal("/mirrors/missing")[0] == 404
