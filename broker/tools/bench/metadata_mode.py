@@ -54,6 +54,7 @@ class _Worker:
             now_ms=time.time_ns() // 1_000_000,
             seed=1,
         )
+        self.at_work = threading.Lock()  # held by the thread of this client for as long as it sends requests
         self._records = batch.data
         self._ask_again_s = min(_RETRY_INTERVAL_S * options.concurrency, _RETRY_INTERVAL_S_MAX)
 
@@ -154,11 +155,10 @@ def run_metadata(
         cpu_s = time.process_time() - cpu_before
     finally:
         shared.stop = True
-        for thread in threads:
-            if thread.is_alive():
-                thread.join()
         for worker in workers:
-            worker.client.disconnect()  # an interrupt may have left a response unread
+            # Not `Thread.join`: if an interrupt ended an earlier call of it, Python takes the thread for finished.
+            with worker.at_work:
+                worker.client.disconnect()  # an interrupt may have left a response unread
         with contextlib.closing(workers[0].client) as client:
             _clean_up(shared.remaining_topics, client)
     load.cpu_share = load.busy_share = cpu_s / load.elapsed_s
@@ -208,17 +208,18 @@ def _work(shared: _SharedState, worker: _Worker) -> None:
         "create-delete": [worker.create, worker.delete],
     }[shared.options.metadata_step]
     deletes = worker.delete in steps
-    while (topic := shared.next_topic()) is not None:
-        began = now_ns()
-        try:
-            for step in steps:
-                step(topic)
-        except (ClientError, KafkaError) as error:
-            shared.add_failure(topic, error)
-            if not shared.stop:
-                worker.reconnect()
-        else:
-            shared.add_success(topic, (now_ns() - began) // 1000, still_exists=not deletes)
+    with worker.at_work:
+        while (topic := shared.next_topic()) is not None:
+            began = now_ns()
+            try:
+                for step in steps:
+                    step(topic)
+            except (ClientError, KafkaError) as error:
+                shared.add_failure(topic, error)
+                if not shared.stop:
+                    worker.reconnect()
+            else:
+                shared.add_success(topic, (now_ns() - began) // 1000, still_exists=not deletes)
 
 
 def _watch(
