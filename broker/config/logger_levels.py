@@ -66,7 +66,7 @@ def check_logger_alterations(alterations: Sequence[Alteration]) -> None:
     """Raise KafkaError(INVALID_CONFIG or INVALID_REQUEST) for the first invalid alteration."""
     known = logger_names()
     for alteration in alterations:
-        if alteration.name not in known:
+        if _full_name(alteration.name) not in known:
             nearest = nearest_name(alteration.name, known)
             hint = f"; did you mean {nearest}?" if nearest else ""
             raise KafkaError(ErrorCode.INVALID_CONFIG, f"{alteration.name} is not a logger{hint}")
@@ -93,7 +93,16 @@ def alter_loggers(alterations: Sequence[Alteration]) -> None:
 
 
 def _logger(name: str) -> logging.Logger:
-    return logging.root if name in _ROOT_NAMES else logging.getLogger(KAFKA_LOGGERS.get(name, name))
+    return logging.root if name in _ROOT_NAMES else logging.getLogger(KAFKA_LOGGERS.get(name) or _full_name(name))
+
+
+def _full_name(name: str) -> str:
+    """The loggers of extensions and tools may be named without that folder: `millstream.broker.mirrors`."""
+    for folder in ("extensions", "tools"):
+        full_name = name.replace("millstream.broker.", f"millstream.broker.{folder}.", 1)
+        if full_name in logging.root.manager.loggerDict:
+            return full_name
+    return name
 
 
 def _describe(name: str) -> DescribedConfig:

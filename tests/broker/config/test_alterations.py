@@ -152,3 +152,15 @@ def test_kafkas_name_changes_the_logger_of_a_module(name: str) -> None:
         assert logging.getLogger(module.__name__).isEnabledFor(logging.DEBUG)
     finally:
         alter_loggers([Alteration(name, DELETE, None)])
+
+
+@pytest.mark.parametrize("name", ["millstream.broker.telemetry", "millstream.broker.telemetry.collector"])
+def test_logger_of_an_extension_can_be_named_without_that_folder(name: str) -> None:
+    logger = import_module("millstream.broker.extensions.telemetry.collector").logger
+    check_logger_alterations([Alteration(name, SET, "TRACE")])
+    alter_loggers([Alteration(name, SET, "TRACE")])
+    try:
+        assert logger.isEnabledFor(logging.DEBUG)
+    finally:
+        alter_loggers([Alteration(name, DELETE, None)])
+    assert not logger.isEnabledFor(logging.DEBUG)
