@@ -12,65 +12,14 @@ from concurrent.futures import ThreadPoolExecutor
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.checkpoints import CheckpointFiles
 from millstream.broker.log.disk import Disk
+from millstream.broker.log.log_checkpoint import LogCheckpoint, prepare_checkpoint
 from millstream.broker.log.partition_directory import DelayedDeletions, PartitionDirectories
 from millstream.broker.log.partition_log import PartitionLog
-from millstream.broker.log.segment import DELETED_SUFFIX
 from millstream.wal import StorageError, SyncFailed
 
 # File systems combine concurrent syncs of several threads. For a few logs, starting threads costs more than it saves.
 SYNC_THREADS = 8
 LOGS_FOR_THREADS = 64
-
-
-class CheckpointWork:
-    """One log's part of a checkpoint. Created on the event loop, synced on a worker thread.
-
-    The syncs have four steps. Each step runs for all logs before the next one begins: a sync between two renames would
-    force a separate commit of the file system. Files that no longer exist were deleted and need no sync. The caller
-    syncs the parent directory once for all logs."""
-
-    __slots__ = ("_disk", "_new_epochs_path", "changes", "log")
-
-    def __init__(self, log: PartitionLog) -> None:
-        """Begins the checkpoint of `log`. Raises StorageError."""
-        self.log = log
-        self.changes = log.begin_checkpoint()
-        self._disk = Disk(log.disk.filesystem, 1)  # used by one thread at a time; keeps no files open
-        self._new_epochs_path = f"{log.leader_epochs_path}.tmp"
-
-    def write_new_files(self) -> None:
-        if self.changes.leader_epochs is not None:
-            self._disk.write_new(self._new_epochs_path, [self.changes.leader_epochs])
-        if self.changes.producers is not None:
-            self.changes.producers.write(self._disk)
-
-    def sync_files(self) -> None:
-        for path in self.changes.files.files:
-            self._disk.sync(path)
-        try:
-            if self.changes.leader_epochs is not None:
-                self._disk.sync(self._new_epochs_path)
-            if self.changes.producers is not None:
-                self.changes.producers.sync(self._disk)
-        except SyncFailed as error:
-            # This can be retried: the file is not in use yet, and the next checkpoint writes it again.
-            raise StorageError(str(error)) from error
-
-    def rename_new_files(self) -> None:
-        if self.changes.leader_epochs is not None:
-            self._disk.rename(self._new_epochs_path, self.log.leader_epochs_path)
-        if self.changes.producers is not None:
-            self.changes.producers.publish(self._disk)
-
-    def sync_names(self) -> None:
-        changes = self.changes
-        if changes.leader_epochs is not None or changes.producers is not None or changes.files.directory:
-            self._disk.sync_directory(self.log.directory)
-
-    def discard_files(self, deletions: DelayedDeletions) -> None:
-        for path in self.log.segments.without_used(self.changes.files.deleted):
-            self._disk.rename_if_exists(path, path + DELETED_SUFFIX)
-            deletions.add_delayed(path + DELETED_SUFFIX, delay_ms=self.log.config.file_delete_delay_ms)
 
 
 class Checkpoint:
@@ -79,7 +28,7 @@ class Checkpoint:
     def __init__(
         self,
         sequence: int,
-        work: list[CheckpointWork],
+        work: list[LogCheckpoint],
         *,
         files: CheckpointFiles,
         disk: Disk,
@@ -122,15 +71,15 @@ class Checkpoint:
         """Return the work of a failed checkpoint to its logs. Runs on the event loop."""
         for work in self.work:
             if self._is_current(work.log):
-                work.log.return_changes(work.changes)
+                work.return_changes()
 
     def _sync_logs(self) -> None:
-        _run_step(CheckpointWork.write_new_files, self.work)
-        self._in_threads(CheckpointWork.sync_files)
-        _run_step(CheckpointWork.rename_new_files, self.work)
-        self._in_threads(CheckpointWork.sync_names)
+        _run_step(LogCheckpoint.write_new_files, self.work)
+        self._in_threads(LogCheckpoint.sync_files)
+        _run_step(LogCheckpoint.rename_new_files, self.work)
+        self._in_threads(LogCheckpoint.sync_names)
 
-    def _in_threads(self, step: Callable[[CheckpointWork], None]) -> None:
+    def _in_threads(self, step: Callable[[LogCheckpoint], None]) -> None:
         """Run one step for all logs. Only steps that wait for the disk are worth threads."""
         if len(self.work) < LOGS_FOR_THREADS:
             _run_step(step, self.work)
@@ -149,13 +98,13 @@ class Checkpoint:
         with self._files.lock:
             current = [work for work in self.work if self._is_current(work.log)]
             for work in current:
-                self._files.record_synced(work.log, work.changes)
+                self._files.record_synced(work)
             self._files.journal_caught_up()
             self._files.write(disk)
         _run_step(lambda work: work.discard_files(self._deletions), current)
 
 
-def _run_step(step: Callable[[CheckpointWork], None], works: list[CheckpointWork]) -> None:
+def _run_step(step: Callable[[LogCheckpoint], None], works: list[LogCheckpoint]) -> None:
     """Run `step` for each log. Errors of a log that was deleted in the meantime do not matter."""
     for work in works:
         try:
@@ -206,19 +155,19 @@ class Checkpoints:
 
         If one cannot begin, the others become dirty again. Otherwise the next checkpoint would trim the journal without
         having synced them."""
-        work: list[CheckpointWork] = []
+        work: list[LogCheckpoint] = []
         try:
             for log in logs:
                 if not log.failure:
-                    yield from log.prepare_checkpoint()
+                    yield from prepare_checkpoint(log)
                 if not log.failure:
-                    work.append(CheckpointWork(log))
+                    work.append(LogCheckpoint(log))
                     self.dirty.pop(log, None)
                 yield
         except BaseException:  # includes GeneratorExit: the node stops between two steps
             for begun in work:
                 if self._is_current(begun.log):
-                    begun.log.return_changes(begun.changes)
+                    begun.return_changes()
             raise
         sync_root, self._directories.has_changed = self._directories.has_changed, False
         return Checkpoint(

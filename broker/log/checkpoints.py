@@ -16,8 +16,9 @@ import threading
 from collections.abc import Container, Iterable, Mapping
 
 from millstream.broker.log.disk import Disk
+from millstream.broker.log.log_checkpoint import LogCheckpoint
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, LogIdentity
-from millstream.broker.log.partition_log import LogChanges, PartitionLog
+from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery_point import RecoverableLog
 from millstream.protocol import TopicPartition
 from millstream.wal import CorruptionError, StorageError
@@ -330,10 +331,11 @@ class CheckpointFiles:
             offsets[key] = before  # so that the next attempt writes it
             raise
 
-    def record_synced(self, log: PartitionLog, changes: LogChanges) -> None:
+    def record_synced(self, checkpoint: LogCheckpoint) -> None:
         """Record one log that was synced. The caller holds the lock."""
+        log, changes = checkpoint.log, checkpoint.changes
         key = (log.topic, log.partition)
-        self.log_starts[key] = log.finish_checkpoint(changes)
+        self.log_starts[key] = checkpoint.finish()
         self.recovery_points[key] = log.recovery_point
         if changes.empty_until >= 0:
             self.empty_until[key] = changes.empty_until

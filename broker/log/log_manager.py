@@ -41,6 +41,7 @@ from millstream.broker.log.partition_directory import (
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery import create_log, has_records
 from millstream.broker.log.replay import LogReplay
+from millstream.broker.log.retention import apply_retention
 from millstream.broker.log.synced_entries import SyncedLogs
 from millstream.broker.log.unsynced_tail import LaterSegments
 from millstream.protocol import TopicPartition
@@ -156,7 +157,7 @@ class LogManager:
     def _adopt(self, log: PartitionLog) -> None:
         log.on_dirty = self._mark_dirty
         log.store_offsets_in(self.files)
-        log.share_producer_limit(self.producer_limit)
+        log.producer_snapshots.share(self.producer_limit)
         self.logs[(log.topic_id, log.partition)] = log
         self._by_name[(log.topic, log.partition)] = log
         if log.is_dirty:
@@ -441,7 +442,7 @@ class LogManager:
     def apply_retention(
         self, log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None = None
     ) -> int:
-        return log.apply_retention(now_ms, high_watermark, remote_end_offset)
+        return apply_retention(log, now_ms, high_watermark, remote_end_offset)
 
     def expire_producers(self, now_ms: int, expiration_ms: int) -> Steps[None]:
         self.producer_limit.report()

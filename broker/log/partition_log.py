@@ -11,15 +11,16 @@ The log consists of parts that own their state and files:
 | `CatchUpSource` | the leader from which a new replica of a compacted log catches up |
 | `RecoveryPoint` | up to where the segments are synced |
 
-The log itself owns the log start offset, and coordinates its parts: truncation, retention and checkpoints change
-several of them.
+The log itself owns the log start offset, and keeps its parts consistent when records are removed from its start or its
+end. Work that is done to a log from time to time has its own modules: log_checkpoint.py, retention.py, compaction.py,
+and truncation.py for truncations that use a worker thread.
 
 Invariants (end offsets are exclusive):
 
 - log_start_offset <= log_end_offset
 - recovery_point <= written_end_offset
 
-Everything runs on the event loop, except `finish_checkpoint` and the work on `LogChanges`.
+Everything runs on the event loop, unless a method says otherwise.
 """
 
 from __future__ import annotations
@@ -27,27 +28,24 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import reading
 from millstream.broker.log.appending import LogAppender
 from millstream.broker.log.damage_reports import report_failed_read
-from millstream.broker.log.disk import Buffer, Disk, LogDisk
-from millstream.broker.log.idle_producers import ProducerLimit
+from millstream.broker.log.disk import Buffer, LogDisk
 from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.journal_entries import encode_append_header, encode_synced
 from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
 from millstream.broker.log.leader_epochs import LeaderEpochs, load_leader_epochs
 from millstream.broker.log.log_config import LogConfig
-from millstream.broker.log.log_segments import ChangedFiles, LogSegments
+from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, CatchUpSource, LogIdentity, NewFiles
 from millstream.broker.log.producer_entry import ActiveProducer
-from millstream.broker.log.producer_snapshots import LargeSnapshot, ProducerSnapshots
+from millstream.broker.log.producer_snapshots import ProducerSnapshots
 from millstream.broker.log.producer_state import ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset
 from millstream.broker.log.recovery_point import OffsetFiles, RecoveryPoint
-from millstream.broker.log.retention import expired_segments, must_be_copied
 from millstream.broker.log.segment import Segment
 from millstream.broker.log.segment_check import has_damaged_header
 from millstream.broker.log.stored_slices import NEVER_STORED
@@ -59,27 +57,11 @@ from millstream.wal import CorruptionError, StorageError, SyncFailed
 logger = logging.getLogger(__name__)
 
 
-@dataclass(slots=True)
-class LogChanges:
-    """Everything that a checkpoint must make durable for one log. Worker threads may read it."""
-
-    end_offset: int
-    log_start_offset: int
-    empty_until: int  # the log has no producer state below this offset; -1: not known
-    files: ChangedFiles
-    new_files: tuple[str, ...]  # a subset of `files`; not empty for a new directory
-    leader_epochs: bytes | None  # new content of the leader epoch file
-    producers: LargeSnapshot | None
-    has_new_start: bool  # whether the log began again before this checkpoint
-
-
 class PartitionLog:
     """An open log. Created by `open_log` and `create_log` in recovery.py."""
 
     __slots__ = (
         "_leader_epochs",
-        "_producers",
-        "_recovery_point",
         "_segment_sync",
         "appender",
         "catch_up_source",
@@ -94,6 +76,8 @@ class PartitionLog:
         "on_damage",
         "on_dirty",
         "partition",
+        "producer_snapshots",
+        "recovery",
         "segments",
         "topic",
         "topic_id",
@@ -117,7 +101,7 @@ class PartitionLog:
         """`leader_epochs` are read when first needed, unless recovery restored them.
 
         `created_files` must be durable, with their names, before the first write is acknowledged.
-        `catch_up_leader_id` is the leader from which a new replica copies this log, see partition_directory.py."""
+        `catch_up_leader_id` is the leader from which a new replica catches up, see partition_directory.py."""
         self.disk = disk
         self.directory = identity.directory
         self.topic = identity.topic
@@ -126,9 +110,9 @@ class PartitionLog:
         self.creation_id = identity.creation_id
         self.config = config
         self.segments = segments
-        self._producers = producers
+        self.producer_snapshots = producers
         self.log_start_offset = log_start_offset
-        self._recovery_point = RecoveryPoint(self, recovery_point)
+        self.recovery = RecoveryPoint(self, recovery_point)
         self.new_files = NewFiles(disk, identity.directory, created_files)
         self.catch_up_source = CatchUpSource(disk, identity.directory, self.new_files, catch_up_leader_id)
         # How often it was compacted since it was opened.
@@ -168,13 +152,13 @@ class PartitionLog:
     def journalled_end_offset(self) -> int:
         """End offset of the records that were passed to the journal.
 
-        Followers may copy up to here, because the log no longer drops these records after a failed write."""
+        Followers may fetch up to here, because the log no longer drops these records after a failed write."""
         return self.appender.journalled_end_offset
 
     @property
     def recovery_point(self) -> int:
         """The segments have all records below this offset on the disk."""
-        return self._recovery_point.offset
+        return self.recovery.offset
 
     @property
     def has_pending(self) -> bool:
@@ -202,7 +186,7 @@ class PartitionLog:
 
     def store_offsets_in(self, files: OffsetFiles) -> None:
         """Set the node's checkpoint files, in which truncations lower the offsets of this log."""
-        self._recovery_point.files = files
+        self.recovery.files = files
 
     def update_config(self, config: LogConfig) -> None:
         self.config = config
@@ -249,7 +233,7 @@ class PartitionLog:
 
         If it has run before `write_out`, the committer has nothing more to sync, and other appends do not wait for it.
         None if the journal must have the records."""
-        point, files = self._recovery_point, self._recovery_point.files
+        point, files = self.recovery, self.recovery.files
         if self.creation_id == UNKNOWN_CREATION or point.has_new_start or files is None or files.sync_failure:
             return None
         sync = self._segment_sync
@@ -274,12 +258,6 @@ class PartitionLog:
             return min(offset, self.log_end_offset)
         return self.segments.truncation_point(offset).offset
 
-    def prepare_truncation(self, offset: int, disk: Disk) -> None:
-        """Durably lower the recovery point and the log start offset. Can be called from any thread with its own disk.
-
-        `truncate_to` does this again if a checkpoint raised them in the meantime."""
-        self._recovery_point.prepare(offset, disk)
-
     def truncate_to(self, offset: int) -> None:
         """Drop records from `offset` on. The batch that contains `offset` is dropped completely. Nothing may be
         pending.
@@ -297,17 +275,6 @@ class PartitionLog:
         self._segment_sync = None
         return self._truncate(offset) if offset < self.log_end_offset else None
 
-    def truncated_producers(self, end_offset: int) -> Callable[[Disk], ProducerStates] | None:
-        """Returns a function that restores the producer state for a truncation to `end_offset`.
-
-        None if that takes little time. Pass its result to `use_producers`."""
-        if self._producers.is_slow_to_load and end_offset > self.segments[0].base_offset:
-            return self.producers_below(end_offset)
-        return None
-
-    def use_producers(self, states: ProducerStates) -> None:
-        self._producers.use(states)
-
     def remove_failed_write(self, end_offset: int) -> None:
         """Truncate the log to `end_offset`, also if a part of a batch was written after it. Raises StorageError."""
         path = self._truncate(end_offset)
@@ -324,8 +291,8 @@ class PartitionLog:
         The system reports that only once, so later syncs prove nothing.
 
         Can be called from any thread."""
-        if self._recovery_point.files is not None:
-            self._recovery_point.files.sync_failed(error)
+        if self.recovery.files is not None:
+            self.recovery.files.sync_failed(error)
 
     def _truncate(self, offset: int) -> str | None:
         self._segment_sync = None
@@ -333,13 +300,13 @@ class PartitionLog:
             self._restart_at(offset)
             return None
         point = self.segments.truncation_point(offset)
-        self._recovery_point.lower(point.offset)
+        self.recovery.lower(point.offset)
         self.mark_dirty()
         path = self.segments.truncate(point)
         self.appender.continue_at(point.offset)
         self.log_start_offset = min(self.log_start_offset, point.offset)
         self.leader_epochs.truncate_from_end(point.offset)
-        self._producers.truncate_to(point.offset)
+        self.producer_snapshots.truncate_to(point.offset)
         return path
 
     def truncate_fully_and_start_at(self, offset: int) -> None:
@@ -352,14 +319,14 @@ class PartitionLog:
     def _restart_at(self, offset: int) -> None:
         self._segment_sync = None
         self.new_files.make_durable()
-        self._recovery_point.lower(0)
+        self.recovery.lower(0)
         self.mark_dirty()
         self.segments.restart_at(offset)
         self.log_start_offset = offset
         self.appender.continue_at(offset)
         self.leader_epochs.clear()
-        self._producers.restart_at(offset)
-        self._recovery_point.restarted()
+        self.producer_snapshots.restart_at(offset)
+        self.recovery.restarted()
 
     def continue_after(self, leader_epochs: LeaderEpochs, producers: ProducerStates) -> None:
         """Let an empty log adopt the leader epochs and producers of the records before it, which it never had.
@@ -368,7 +335,7 @@ class PartitionLog:
         assert self.log_start_offset == self.log_end_offset, f"{self} has records"
         for epoch, start_offset in leader_epochs.entries:
             self.leader_epochs.assign(epoch, start_offset)
-        self._producers.adopt(producers, self.segments, self.log_end_offset)
+        self.producer_snapshots.adopt(producers, self.segments, self.log_end_offset)
 
     def advance_log_start(self, offset: int) -> None:
         """Make records before `offset` unreadable (DeleteRecords). Retention later deletes the segments before it."""
@@ -379,36 +346,17 @@ class PartitionLog:
         self.leader_epochs.truncate_from_start(offset)
         self.mark_dirty()
 
-    def apply_retention(self, now_ms: int, high_watermark: int, remote_end_offset: int | None = None) -> int:
-        """Delete segments below the high watermark by time, size and log start offset. Returns their number.
-
-        `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
-        if remote_end_offset is not None and must_be_copied(self.active, self.config, now_ms):
-            self.roll()  # only closed segments become remote segments
-        if now_ms > self.appender.roll_timestamp and self.active.size_bytes and self.active.max_timestamp < 0:
-            self.roll()  # without timestamps, only the clock tells the segment's age
-        expired = expired_segments(
-            self.segments,
-            config=self.config,
-            now_ms=now_ms,
-            high_watermark=high_watermark,
-            log_start_offset=self.log_start_offset,
-            written_end_offset=self.written_end_offset,
-            has_pending=self.log_end_offset > self.written_end_offset,
-            remote_end_offset=remote_end_offset,
-        )
-        if not expired:
-            return 0
-        if expired == len(self.segments):
+    def delete_oldest_segments(self, count: int) -> None:
+        """Delete `count` segments and the producer snapshots in them. The log then starts after them."""
+        if count == len(self.segments):
             self.roll()
         self.mark_dirty()
-        last = self.segments[expired - 1].base_offset
-        logger.info("%s: retention deletes %d segments; the last one has base offset %d", self, expired, last)
-        self.segments.delete_oldest(expired)
+        last = self.segments[count - 1].base_offset
+        logger.info("%s: retention deletes %d segments; the last one has base offset %d", self, count, last)
+        self.segments.delete_oldest(count)
         first_offset = self.segments[0].base_offset
-        self._producers.drop_below(first_offset)
+        self.producer_snapshots.drop_below(first_offset)
         self.advance_log_start(max(self.log_start_offset, first_offset))
-        return expired
 
     # --- checkpoints -----------------------------------------------------------------------------------------------
 
@@ -424,63 +372,19 @@ class PartitionLog:
         if self.on_dirty is not None:
             self.on_dirty(self)
 
-    def prepare_checkpoint(self) -> Iterator[None]:
-        """Do the longer work of `begin_checkpoint` in small steps. Records may be appended between them."""
-        return self._producers.shrink()
+    def mark_clean(self) -> bytes | None:
+        """Record that a checkpoint has all changes. Returns the content of the leader epoch file if it has changed."""
+        epochs, encoded = self._leader_epochs, None
+        if epochs is not None and epochs.dirty:
+            encoded, epochs.dirty = epochs.encode(), False
+        self.is_dirty = False
+        return encoded
 
     def prepare_close(self) -> None:
         """Prepare the last checkpoint of this log before the node stops."""
         self.write_pending()
-        if self._producers.prepare_close():
+        if self.producer_snapshots.prepare_close():
             self.mark_dirty()
-
-    def begin_checkpoint(self) -> LogChanges:
-        """Write everything in memory to the files and return what must be synced. Afterwards the log is clean."""
-        assert not self.failure, self.failure
-        self.write_pending()
-        _ = self.producer_states
-        self._producers.take_snapshot(self.segments, self.written_end_offset)
-        producers = self._producers.begin_large_snapshot(self.segments, self.written_end_offset)
-        files = self.segments.take_changes()
-        new_files = self.new_files.current()
-        files.files = list(dict.fromkeys([*files.files, *new_files]))
-        files.directory |= bool(new_files)
-        epochs = self._leader_epochs
-        encoded_epochs = None
-        if epochs is not None and epochs.dirty:
-            encoded_epochs, epochs.dirty = epochs.encode(), False
-        self.is_dirty = False
-        self._recovery_point.checkpoint_begins()
-        return LogChanges(
-            self.written_end_offset,
-            self.log_start_offset,
-            self._producers.empty_until,
-            files,
-            new_files,
-            encoded_epochs,
-            producers,
-            self._recovery_point.has_new_start,
-        )
-
-    def finish_checkpoint(self, changes: LogChanges) -> int:
-        """The changes are durable. Raise the recovery point, unless the log was truncated in the meantime. Returns the
-        log start offset to record.
-
-        Runs on the checkpoint's thread."""
-        log_start_offset = self._recovery_point.checkpoint_ends(
-            changes.end_offset, changes.log_start_offset, has_new_start=changes.has_new_start
-        )
-        self.new_files.became_durable(changes.new_files)
-        return log_start_offset
-
-    def return_changes(self, changes: LogChanges) -> None:
-        """Take back the changes of a failed checkpoint, so that the next one includes them."""
-        self.segments.return_changes(changes.files)
-        if changes.leader_epochs is not None:
-            self.leader_epochs.dirty = True
-        if changes.producers is not None:
-            self._producers.give_up_large_snapshot()
-        self.mark_dirty()
 
     # --- reading ---------------------------------------------------------------------------------------------------
 
@@ -562,12 +466,8 @@ class PartitionLog:
 
     @property
     def producer_states(self) -> ProducerStates:
-        states = self._producers.states
-        return states if states is not None else self._producers.load(self.segments, self.written_end_offset)
-
-    def producers_below(self, end_offset: int) -> Callable[[Disk], ProducerStates]:
-        """Returns a function that restores the producer state below `end_offset`. See `ProducerSnapshots.restorer`."""
-        return self._producers.restorer(self.segments, end_offset)
+        states = self.producer_snapshots.states
+        return states if states is not None else self.producer_snapshots.load(self.segments, self.written_end_offset)
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()
@@ -576,18 +476,15 @@ class PartitionLog:
         """Record that a client's batch was not appended, so that its producer's later ones wait.
 
         See first_batches.py."""
-        states = self._producers.states
+        states = self.producer_snapshots.states
         if states is not None:
             with suppress(KafkaError):  # not a batch
                 states.batch_refused(peek_batch_header(records, 0))
 
     def begin_leading(self) -> None:
-        states = self._producers.states
+        states = self.producer_snapshots.states
         if states is not None:
             states.first_batches.clear()
-
-    def share_producer_limit(self, limit: ProducerLimit) -> None:
-        self._producers.share(limit)
 
     def expire_producers(self, now_ms: int, expiration_ms: int) -> Steps[int]:
         """Remove producers that were idle for `expiration_ms`. Returns their number."""

@@ -4,8 +4,8 @@ A segment is deleted if it is too old, if the log is too large, or if it ends be
 starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
 of its file if no record has a timestamp.
 
-If segments are copied to an object store (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that
-the remote log has are deleted. Expired remote segments are deleted by `broker.tiering`.
+With tiered storage (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that the remote log has are
+deleted. Expired remote segments are deleted by `extensions/tiering`.
 
 The files stay until a checkpoint has made the new log start offset durable. Otherwise a crash could restore some of
 them and leave a gap. The node makes one for these logs directly after the retention check. The files are then renamed
@@ -14,26 +14,34 @@ to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.segment import Segment
 
 
-def expired_segments(
-    segments: Sequence[Segment],
-    *,
-    config: LogConfig,
-    now_ms: int,
-    high_watermark: int,
-    log_start_offset: int,
-    written_end_offset: int,
-    has_pending: bool,
-    remote_end_offset: int | None = None,
-) -> int:
-    """Returns how many of the oldest segments can be deleted. This may include the active one.
+def apply_retention(log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None = None) -> int:
+    """Delete segments below the high watermark by time, size and log start offset. Returns their number.
 
-    `remote_end_offset` is the end of the remote log, or None if no remote segments are written."""
+    `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
+    if remote_end_offset is not None and _has_expired_locally(log.active, log.config, now_ms):
+        log.roll()  # only closed segments become remote segments
+    if now_ms > log.appender.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
+        log.roll()  # without timestamps, only the clock tells the segment's age
+    expired = _expired_count(log, now_ms, high_watermark, remote_end_offset)
+    if expired:
+        log.delete_oldest_segments(expired)
+    return expired
+
+
+def _has_expired_locally(active: Segment, config: LogConfig, now_ms: int) -> bool:
+    """Whether the active segment has expired, so that it may be deleted as soon as the remote log has it."""
+    return active.size_bytes > 0 and 0 <= config.effective_local_retention_ms < now_ms - active.age_timestamp
+
+
+def _expired_count(log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None) -> int:
+    """Returns how many of the oldest segments can be deleted. This may include the active one."""
+    segments, config = log.segments, log.config
+    has_pending = log.log_end_offset > log.written_end_offset
     retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
     has_limits = config.delete
     if remote_end_offset is not None:
@@ -45,21 +53,16 @@ def expired_segments(
     expired = 0
     for index, segment in enumerate(segments):
         is_active = index == len(segments) - 1
-        end_offset = written_end_offset if is_active else segments[index + 1].base_offset
+        end_offset = log.written_end_offset if is_active else segments[index + 1].base_offset
         # Pending batches will be written to the active segment, so it must not be deleted before.
         if end_offset > high_watermark or (is_active and (has_pending or not segment.size_bytes)):
             break
         is_kept = remote_end_offset is not None and end_offset > remote_end_offset
         too_old = not is_kept and has_limits and 0 <= retention_ms < now_ms - segment.age_timestamp
         too_much = not is_kept and excess_bytes >= segment.size_bytes > 0 and not is_active
-        before_start = end_offset <= log_start_offset and not is_active
+        before_start = end_offset <= log.log_start_offset and not is_active
         if not (too_old or too_much or before_start):
             break
         excess_bytes -= segment.size_bytes
         expired += 1
     return expired
-
-
-def must_be_copied(active: Segment, config: LogConfig, now_ms: int) -> bool:
-    """Whether the active segment has expired, so that it may be deleted as soon as the remote log has it."""
-    return active.size_bytes > 0 and 0 <= config.effective_local_retention_ms < now_ms - active.age_timestamp

@@ -44,7 +44,8 @@ class SegmentSource:
         epochs = LeaderEpochs()
         for epoch, first_offset in epochs_between(self.log.leader_epochs, 0, self.end_offset):
             epochs.assign(epoch, first_offset)
-        return OpenSegment(self, self.log.producers_below(self.end_offset), epochs.encode())
+        restore_producers = self.log.producer_snapshots.restorer(self.log.segments, self.end_offset)
+        return OpenSegment(self, restore_producers, epochs.encode())
 
 
 def epochs_between(epochs: LeaderEpochs, start_offset: int, end_offset: int) -> list[tuple[int, int]]:

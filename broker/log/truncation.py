@@ -25,11 +25,16 @@ class Truncation:
         self._offset = offset
         self._path_to_sync: str | None = None
         # Loading many producers takes long, so `prepare` does it.
-        self._restore_producers = log.truncated_producers(offset)
+        snapshots = log.producer_snapshots
+        is_slow = snapshots.is_slow_to_load and offset > log.segments[0].base_offset
+        self._restore_producers = snapshots.restorer(log.segments, offset) if is_slow else None
         self._producers: ProducerStates | None = None
 
     def prepare(self, disk: Disk) -> None:
-        self._log.prepare_truncation(self._offset, disk)
+        """Durably lower the recovery point and the log start offset.
+
+        `make` does this again if a checkpoint raised them in the meantime."""
+        self._log.recovery.prepare(self._offset, disk)
         if self._restore_producers is not None:
             with suppress(StorageError):  # without them, the log loads its producers when it needs them
                 self._producers = self._restore_producers(disk)
@@ -37,7 +42,7 @@ class Truncation:
     def make(self) -> None:
         self._path_to_sync = self._log.truncate_unsynced(self._offset)
         if self._producers is not None and self._log.log_end_offset == self._offset:
-            self._log.use_producers(self._producers)
+            self._log.producer_snapshots.use(self._producers)
 
     def sync(self, disk: Disk) -> None:
         if self._path_to_sync is not None:

@@ -12,6 +12,7 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import PartitionLog
+from millstream.broker.log.log_checkpoint import LogCheckpoint
 from millstream.wal import StorageError
 
 TOPIC_ID = b"m" * 16
@@ -126,9 +127,9 @@ def test_recovery_point_is_not_above_the_log_end_when_a_truncation_interrupts_it
     node = LogOnDisk()
     for value in (b"a", b"b", b"c"):
         node.append(batch(value))
-    changes = node.log.begin_checkpoint()
-    changes.end_offset = TruncatesWhenCompared(changes.end_offset)
-    node.log.finish_checkpoint(changes)
+    checkpoint = LogCheckpoint(node.log)
+    checkpoint.changes.end_offset = TruncatesWhenCompared(checkpoint.changes.end_offset)
+    checkpoint.finish()
     assert (node.log.log_end_offset, node.log.recovery_point) == (1, 1)
 
 
@@ -160,7 +161,7 @@ def test_shutdown_is_not_clean_when_the_last_checkpoint_never_ran() -> None:
 
 def test_new_file_still_needs_a_sync_when_it_was_created_during_a_checkpoint() -> None:
     node = LogOnDisk()
-    changes = node.log.begin_checkpoint()
+    checkpoint = LogCheckpoint(node.log)
     node.log.catch_up_source.begin_catch_up(2)
-    node.log.finish_checkpoint(changes)
+    checkpoint.finish()
     assert [path.rpartition("/")[2] for path in node.log.new_files.paths] == ["copy-source"]

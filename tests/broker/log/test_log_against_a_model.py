@@ -9,6 +9,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig
+from millstream.broker.log.retention import apply_retention
 
 CONFIG = LogConfig(segment_bytes=900, index_interval_bytes=150)
 
@@ -46,7 +47,7 @@ def test_log_behaves_like_a_list_of_batches(steps: list[tuple[str, object]]) -> 
             assert isinstance(argument, float)
             start = start + round(argument * (end - start))
             log.advance_log_start(start)
-            log.apply_retention(NOW_MS, end)
+            apply_retention(log, NOW_MS, end)
             on_disk.logs.checkpoint(0)
             on_disk.entries.clear()
         elif step == "restart":

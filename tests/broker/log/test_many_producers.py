@@ -10,6 +10,7 @@ from support.log.logs import DIRECTORY, TOPIC, LogOnDisk
 
 from millstream.broker.log import Disk, LogConfig, Truncation
 from millstream.broker.log.idle_producers import ProducerLimit
+from millstream.broker.log.log_checkpoint import prepare_checkpoint
 from millstream.broker.log.producer_entry import ProducerEntry
 from millstream.broker.log.producer_state import ACTIVE_MAX, ENCODED_AT_ONCE, ProducerStates
 from millstream.protocol.errors import KafkaError
@@ -112,7 +113,7 @@ def test_large_snapshot_is_prepared_in_small_steps(monkeypatch):
     monkeypatch.setattr(ProducerStates, "set_aside", lambda states: encoded.append(len(states.entries)) or real(states))
     on_disk = LogOnDisk()
     write_many(on_disk, range(1000, 1000 + ACTIVE_MAX))
-    steps = list(on_disk.log.prepare_checkpoint())
+    steps = list(prepare_checkpoint(on_disk.log))
     assert len(steps) == len(encoded) == ACTIVE_MAX // ENCODED_AT_ONCE
     assert not on_disk.log.producer_states.entries
 

@@ -18,6 +18,7 @@ from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import LogConfig, LogManager, journal_entries
 from millstream.broker.log.partition_directory import encode_metadata
+from millstream.broker.log.retention import apply_retention
 from millstream.broker.node.storage import Storage, open_storage
 from millstream.wal import Entry
 
@@ -92,7 +93,7 @@ def test_log_is_served_when_retention_deleted_journalled_segments(is_checkpointe
     on_disk = LogOnDisk(replace(SMALL, retention_bytes=500))
     for number in range(12):
         on_disk.append(batch(b"%d" % number, bytes(100)))
-    assert on_disk.log.apply_retention(NOW_MS, on_disk.log.log_end_offset)
+    assert apply_retention(on_disk.log, NOW_MS, on_disk.log.log_end_offset)
     if is_checkpointed:
         on_disk.logs.checkpoint(0)
         on_disk.logs.take_deleted(0)

@@ -9,6 +9,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig, remove_paths
+from millstream.broker.log.retention import apply_retention
 from millstream.protocol.errors import KafkaError
 
 
@@ -26,8 +27,8 @@ def files(on_disk: LogOnDisk) -> list[str]:
 def test_segments_older_than_retention_ms_are_deleted() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, retention_ms=1000))
     youngest_of_first = on_disk.log.segments[0].max_timestamp
-    assert on_disk.log.apply_retention(youngest_of_first + 1000, 12) == 0
-    assert on_disk.log.apply_retention(youngest_of_first + 1001, 12) == 1
+    assert apply_retention(on_disk.log, youngest_of_first + 1000, 12) == 0
+    assert apply_retention(on_disk.log, youngest_of_first + 1001, 12) == 1
     assert on_disk.log.log_start_offset == on_disk.log.segments[0].base_offset > 0
     with pytest.raises(KafkaError):
         on_disk.log.read(0, max_bytes=100, max_offset=12)
@@ -35,7 +36,7 @@ def test_segments_older_than_retention_ms_are_deleted() -> None:
 
 def test_expired_active_segment_is_rolled_and_offsets_continue() -> None:
     on_disk = filled(LogConfig(retention_ms=1000))
-    assert on_disk.log.apply_retention(NOW_MS + 5000, 12) == 1
+    assert apply_retention(on_disk.log, NOW_MS + 5000, 12) == 1
     assert (on_disk.log.log_start_offset, on_disk.log.log_end_offset) == (12, 12)
     on_disk.logs.checkpoint(0)
     on_disk.entries.clear()
@@ -47,13 +48,13 @@ def test_expired_active_segment_is_rolled_and_offsets_continue() -> None:
 def test_expired_segments_above_the_high_watermark_are_kept() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, retention_ms=1))
     end_of_first = on_disk.log.segment_end_offset(0)
-    assert on_disk.log.apply_retention(NOW_MS + 10**6, end_of_first - 1) == 0
-    assert on_disk.log.apply_retention(NOW_MS + 10**6, end_of_first) == 1
+    assert apply_retention(on_disk.log, NOW_MS + 10**6, end_of_first - 1) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 10**6, end_of_first) == 1
 
 
 def test_retention_keeps_at_least_retention_bytes() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, retention_bytes=1000), count=20)
-    on_disk.log.apply_retention(NOW_MS, 20)
+    apply_retention(on_disk.log, NOW_MS, 20)
     assert 1000 <= on_disk.log.size_bytes < 1400
 
 
@@ -65,7 +66,7 @@ def test_expired_segments_are_kept_when_the_cleanup_policy_is_not_delete(policy:
             batch(bytes(100)) if not policy else _keyed(), leader_epoch=0, now_ms=NOW_MS
         )
     on_disk.write_out()
-    assert on_disk.log.apply_retention(NOW_MS + 10**9, 12) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 10**9, 12) == 0
 
 
 def _keyed() -> bytes:
@@ -74,7 +75,7 @@ def _keyed() -> bytes:
 
 def test_segments_never_expire_when_retention_ms_is_minus_one() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, retention_ms=-1))
-    assert on_disk.log.apply_retention(NOW_MS + 10**12, 12) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 10**12, 12) == 0
 
 
 def test_deleted_records_are_unreadable_before_retention_deletes_their_segments() -> None:
@@ -82,14 +83,14 @@ def test_deleted_records_are_unreadable_before_retention_deletes_their_segments(
     on_disk.log.advance_log_start(7)
     with pytest.raises(KafkaError):
         on_disk.log.read(6, max_bytes=100, max_offset=12)
-    assert on_disk.log.apply_retention(NOW_MS, 12) == 3
+    assert apply_retention(on_disk.log, NOW_MS, 12) == 3
     assert on_disk.log.log_start_offset == 7
 
 
 def test_files_are_removed_after_a_checkpoint_and_the_delay() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, retention_ms=1000, file_delete_delay_ms=500))
     before = files(on_disk)
-    on_disk.log.apply_retention(NOW_MS + 2000, 12)
+    apply_retention(on_disk.log, NOW_MS + 2000, 12)
     assert set(before) <= set(files(on_disk))
     on_disk.logs.checkpoint(0)
     assert not set(before) & set(files(on_disk))
@@ -107,7 +108,7 @@ def test_retention_keeps_the_active_segment_when_records_are_pending() -> None:
     node.append(batch(b"old", timestamp=NOW_MS))
     later_ms = NOW_MS + 10_000
     node.log.appender.append_as_leader(batch(b"new", timestamp=later_ms), leader_epoch=1, now_ms=later_ms)
-    node.log.apply_retention(later_ms, 1)
+    apply_retention(node.log, later_ms, 1)
     node.write_out()
     found = node.log.read(node.log.log_start_offset, max_bytes=1 << 20, max_offset=2)
     assert [record.value for record in records_of(found.records)][-1:] == [b"new"]
@@ -129,8 +130,8 @@ def without_timestamps(config: LogConfig, count: int = 12, *, interval_ms: int =
 def test_records_without_timestamps_expire_by_the_modification_time_of_the_file() -> None:
     on_disk = without_timestamps(LogConfig(segment_bytes=400, retention_ms=1000), interval_ms=100)
     last_write_to_first_ms = NOW_MS + 100 * (on_disk.log.segment_end_offset(0) - 1)
-    assert on_disk.log.apply_retention(last_write_to_first_ms + 1000, 12) == 0
-    assert on_disk.log.apply_retention(last_write_to_first_ms + 1001, 12) == 1
+    assert apply_retention(on_disk.log, last_write_to_first_ms + 1000, 12) == 0
+    assert apply_retention(on_disk.log, last_write_to_first_ms + 1001, 12) == 1
 
 
 @pytest.mark.parametrize("power_loss", [False, True])
@@ -139,17 +140,17 @@ def test_restart_keeps_the_age_of_records_without_timestamps(power_loss: bool) -
     on_disk.disk.now_ms = lambda: NOW_MS + 5000
     on_disk.log.disk.sync(on_disk.log.active.log_path)
     on_disk.kill(power_loss=power_loss)
-    assert on_disk.log.apply_retention(NOW_MS + 1000, 12) == 0
-    assert on_disk.log.apply_retention(NOW_MS + 1001, 12) == 1
+    assert apply_retention(on_disk.log, NOW_MS + 1000, 12) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 1001, 12) == 1
 
 
 def test_segments_without_timestamps_roll_by_the_clock() -> None:
     on_disk = without_timestamps(LogConfig(segment_ms=1000, cleanup_policy=("compact",)), interval_ms=100)
-    on_disk.log.apply_retention(NOW_MS + 1000, 12)
+    apply_retention(on_disk.log, NOW_MS + 1000, 12)
     assert len(on_disk.log.segments) == 1
-    on_disk.log.apply_retention(NOW_MS + 1001, 12)
+    apply_retention(on_disk.log, NOW_MS + 1001, 12)
     assert [segment.base_offset for segment in on_disk.log.segments] == [0, 12]
-    on_disk.log.apply_retention(NOW_MS + 10_000, 12)
+    apply_retention(on_disk.log, NOW_MS + 10_000, 12)
     assert len(on_disk.log.segments) == 2, "an empty segment is not rolled"
 
 
@@ -164,21 +165,21 @@ def test_segment_without_timestamps_rolls_when_a_record_is_newer_by_segment_ms()
 def test_local_retention_deletes_only_segments_that_were_copied() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, remote_storage_enable=True, local_retention_ms=1000))
     end_of_first = on_disk.log.segment_end_offset(0)
-    assert on_disk.log.apply_retention(NOW_MS + 5000, 12, end_of_first - 1) == 0
-    assert on_disk.log.apply_retention(NOW_MS + 5000, 12, end_of_first) == 1
+    assert apply_retention(on_disk.log, NOW_MS + 5000, 12, end_of_first - 1) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 5000, 12, end_of_first) == 1
     assert on_disk.log.log_start_offset == end_of_first
 
 
 def test_expired_active_segment_is_closed_so_that_it_can_be_copied() -> None:
     on_disk = filled(LogConfig(remote_storage_enable=True, local_retention_ms=1000))
-    assert on_disk.log.apply_retention(NOW_MS + 500, 12, 0) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 500, 12, 0) == 0
     assert len(on_disk.log.segments) == 1
-    assert on_disk.log.apply_retention(NOW_MS + 5000, 12, 0) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 5000, 12, 0) == 0
     assert [segment.base_offset for segment in on_disk.log.segments] == [0, 12]
 
 
 def test_local_retention_by_size_counts_the_local_segments() -> None:
     config = LogConfig(segment_bytes=400, remote_storage_enable=True, retention_bytes=-1, local_retention_bytes=1000)
     on_disk = filled(config, count=20)
-    on_disk.log.apply_retention(NOW_MS, 20, 20)
+    apply_retention(on_disk.log, NOW_MS, 20, 20)
     assert 1000 <= on_disk.log.size_bytes < 1400

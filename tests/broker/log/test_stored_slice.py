@@ -14,6 +14,7 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.log import LogConfig, LogManager, ReadResult, StoredSlice
 from millstream.broker.log.indexes import OFFSET_ENTRY
+from millstream.broker.log.retention import apply_retention
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import iterate_batches
 from millstream.wal import CorruptionError, OsFilesystem, StorageError
@@ -160,7 +161,7 @@ def test_append_does_not_change_a_stored_slice() -> None:
 
 
 def _retain(on_disk: LogOnDisk) -> None:
-    assert on_disk.log.apply_retention(NOW_MS + 10_000_000_000, on_disk.log.log_end_offset)
+    assert apply_retention(on_disk.log, NOW_MS + 10_000_000_000, on_disk.log.log_end_offset)
 
 
 def _compact(on_disk: LogOnDisk) -> None:

@@ -13,6 +13,7 @@ from support.log.batches import NOW_MS
 from millstream.broker.log import EarlierRecords, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
 from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.producer_state import ProducerStates
+from millstream.broker.log.retention import apply_retention
 from millstream.wal import Journal, StorageError, SyncFailed
 
 DIRECTORY = "data/logs"
@@ -68,7 +69,7 @@ class Node:
         log = self.log
         log.roll()
         log.update_config(LogConfig(retention_bytes=0, file_delete_delay_ms=0))
-        assert log.apply_retention(NOW_MS, log.log_end_offset) == 1
+        assert apply_retention(log, NOW_MS, log.log_end_offset) == 1
 
     def begin_directory(self) -> None:
         """Create the missing directory of the log, as `PartitionTable` does."""
@@ -364,7 +365,7 @@ def test_large_append_is_synced_while_a_checkpoint_ends_that_began_before_a_trun
     node.truncate(1)
     node.append(b"second", is_large=False)
     node.log.roll()
-    node.log._recovery_point.offset = former_end
+    node.log.recovery.offset = former_end
     node.append(b"large", is_large=True)
     node.disk = node.disk.power_loss()
     node.start()

@@ -22,6 +22,7 @@ from support.log.batches import NOW_MS
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.log import LogConfig, LogManager, PartitionLog
+from millstream.broker.log.retention import apply_retention
 from millstream.broker.network import Api, Dispatcher, Listener, ListenerLimits, TlsRules, sending
 from millstream.broker.network.connection import UNREAD_BYTES_MAX, Connection
 from millstream.broker.network.sending import (
@@ -386,7 +387,7 @@ def test_segment_file_is_reopened_when_the_open_files_limit_closed_it(logs: LogM
 
 
 def _delete_by_age(logs: LogManager, log: PartitionLog) -> None:
-    assert log.apply_retention(NOW_MS + 1_000_000_000, log.log_end_offset)
+    assert apply_retention(log, NOW_MS + 1_000_000_000, log.log_end_offset)
 
 
 @pytest.mark.parametrize("with_tls", [False, True], ids=["plain", "tls"])

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from simulation import SimulatedCrash, SimulatedFilesystem
 
 from millstream.broker.log import LogManager, PartitionLog, journal_entries, remove_paths
+from millstream.broker.log.retention import apply_retention
 from millstream.broker.metadata import PartitionImage, TopicImage
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.replica_logs import ReplicaLogs
@@ -219,7 +220,7 @@ class ReturningReplica:
         self.acknowledged = {each: value for each, value in self.acknowledged.items() if each >= offset}
         log.advance_log_start(offset)
         self.journal.enqueue(journal_entries.LOG_START, [journal_entries.encode_log_start(TOPIC_ID, 0, offset)])
-        log.apply_retention(NOW_MS, offset)
+        apply_retention(log, NOW_MS, offset)
 
 
 def run_returning_seed(seed: int, *, lives: int = 6) -> int:

@@ -16,6 +16,7 @@ import random
 from simulation import SimulatedCrash, SimulatedFilesystem
 
 from millstream.broker.log import Checkpoint, LogConfig, LogManager, PartitionLog, journal_entries, remove_paths
+from millstream.broker.log.retention import apply_retention
 from millstream.wal import Journal, JournalLimits, StorageError
 from support.log.batches import NOW_MS, batch
 from support.log.model import Operation, PartitionModel, Row
@@ -228,7 +229,7 @@ class LogScenario:
         elif choice < 0.93:
             self.delete_records(log, model)
         elif choice < 0.96:
-            log.apply_retention(NOW_MS, log.log_end_offset)
+            apply_retention(log, NOW_MS, log.log_end_offset)
             model.retained_from = max(model.retained_from, log.log_start_offset)
             remove_paths(self.disk, self.logs.take_deleted(NOW_MS))
         elif choice < 0.97:

@@ -20,6 +20,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.remote_logs import shortened
 from millstream.broker.extensions.tiering.remote_reader import RemoteRead
 from millstream.broker.log import AppendOrigin, LogConfig
+from millstream.broker.log.retention import apply_retention
 from millstream.broker.metadata import EMPTY_REMOTE_LOG
 from millstream.broker.partition import IsolationLevel
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -327,7 +328,7 @@ def test_aborted_transactions_are_known_when_the_disk_loses_their_end_during_a_r
 
         copied.copies = copies
         log.update_config(LogConfig(remote_storage_enable=True, local_retention_bytes=0))
-        assert log.apply_retention(NOW_MS, log.log_end_offset, copies.end_offset)
+        assert apply_retention(log, NOW_MS, log.log_end_offset, copies.end_offset)
         assert log.log_start_offset == copies.end_offset
         copied.store.held_back.set()
         found = await reading

@@ -1,0 +1,142 @@
+"""One log's part of a checkpoint. checkpointing.py runs it for all logs that have changed.
+
+| step | runs on | does |
+|---|---|---|
+| `prepare_checkpoint` | event loop | shrinks the producer state, in small steps |
+| `LogCheckpoint(log)` | event loop | writes what is in memory and notes what must be synced; the log is then clean |
+| `write_new_files` to `sync_names` | worker thread | makes these changes durable |
+| `finish` | worker thread | raises the recovery point |
+| `discard_files` | worker thread | renames the files of deleted segments |
+
+If a step fails, `return_changes` leaves the changes to the next checkpoint.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from millstream.broker.log.disk import Disk
+from millstream.broker.log.log_segments import ChangedFiles
+from millstream.broker.log.partition_directory import DelayedDeletions
+from millstream.broker.log.partition_log import PartitionLog
+from millstream.broker.log.producer_snapshots import LargeSnapshot
+from millstream.broker.log.segment import DELETED_SUFFIX
+from millstream.wal import StorageError, SyncFailed
+
+
+@dataclass(slots=True)
+class LogChanges:
+    """Everything that a checkpoint must make durable for one log. Worker threads may read it."""
+
+    end_offset: int
+    log_start_offset: int
+    empty_until: int  # the log has no producer state below this offset; -1: not known
+    files: ChangedFiles
+    new_files: tuple[str, ...]  # a subset of `files`; not empty for a new directory
+    leader_epochs: bytes | None  # new content of the leader epoch file
+    producers: LargeSnapshot | None
+    has_new_start: bool  # whether the log began again before this checkpoint
+
+
+class LogCheckpoint:
+    """The checkpoint of one log. Created on the event loop, synced on a worker thread.
+
+    The syncs have four steps. Each step runs for all logs before the next one begins: a sync between two renames would
+    force a separate commit of the file system. Files that no longer exist were deleted and need no sync. The caller
+    syncs the parent directory once for all logs."""
+
+    __slots__ = ("_disk", "_new_epochs_path", "changes", "log")
+
+    def __init__(self, log: PartitionLog) -> None:
+        """Begins the checkpoint of `log`. Raises StorageError."""
+        self.log = log
+        self.changes = _take_changes(log)
+        self._disk = Disk(log.disk.filesystem, 1)  # used by one thread at a time; keeps no files open
+        self._new_epochs_path = f"{log.leader_epochs_path}.tmp"
+
+    def write_new_files(self) -> None:
+        if self.changes.leader_epochs is not None:
+            self._disk.write_new(self._new_epochs_path, [self.changes.leader_epochs])
+        if self.changes.producers is not None:
+            self.changes.producers.write(self._disk)
+
+    def sync_files(self) -> None:
+        for path in self.changes.files.files:
+            self._disk.sync(path)
+        try:
+            if self.changes.leader_epochs is not None:
+                self._disk.sync(self._new_epochs_path)
+            if self.changes.producers is not None:
+                self.changes.producers.sync(self._disk)
+        except SyncFailed as error:
+            # This can be retried: the file is not in use yet, and the next checkpoint writes it again.
+            raise StorageError(str(error)) from error
+
+    def rename_new_files(self) -> None:
+        if self.changes.leader_epochs is not None:
+            self._disk.rename(self._new_epochs_path, self.log.leader_epochs_path)
+        if self.changes.producers is not None:
+            self.changes.producers.publish(self._disk)
+
+    def sync_names(self) -> None:
+        changes = self.changes
+        if changes.leader_epochs is not None or changes.producers is not None or changes.files.directory:
+            self._disk.sync_directory(self.log.directory)
+
+    def finish(self) -> int:
+        """Raise the recovery point, unless the log was truncated in the meantime. The changes must be durable.
+
+        Returns the log start offset to record."""
+        changes = self.changes
+        log_start_offset = self.log.recovery.checkpoint_ends(
+            changes.end_offset, changes.log_start_offset, has_new_start=changes.has_new_start
+        )
+        self.log.new_files.became_durable(changes.new_files)
+        return log_start_offset
+
+    def discard_files(self, deletions: DelayedDeletions) -> None:
+        for path in self.log.segments.without_used(self.changes.files.deleted):
+            self._disk.rename_if_exists(path, path + DELETED_SUFFIX)
+            deletions.add_delayed(path + DELETED_SUFFIX, delay_ms=self.log.config.file_delete_delay_ms)
+
+    def return_changes(self) -> None:
+        """Return the changes to the log after a failure, so that the next checkpoint includes them."""
+        log, changes = self.log, self.changes
+        log.segments.return_changes(changes.files)
+        if changes.leader_epochs is not None:
+            log.leader_epochs.dirty = True
+        if changes.producers is not None:
+            log.producer_snapshots.give_up_large_snapshot()
+        log.mark_dirty()
+
+
+def prepare_checkpoint(log: PartitionLog) -> Iterator[None]:
+    """Do the longer work before a `LogCheckpoint` in small steps. Records may be appended between them."""
+    return log.producer_snapshots.shrink()
+
+
+def _take_changes(log: PartitionLog) -> LogChanges:
+    """Write everything in memory to the files and return what must be synced. Afterwards the log is clean."""
+    assert not log.failure, log.failure
+    log.write_pending()
+    _ = log.producer_states  # loads them
+    snapshots = log.producer_snapshots
+    snapshots.take_snapshot(log.segments, log.written_end_offset)
+    producers = snapshots.begin_large_snapshot(log.segments, log.written_end_offset)
+    files = log.segments.take_changes()
+    new_files = log.new_files.current()
+    files.files = list(dict.fromkeys([*files.files, *new_files]))
+    files.directory |= bool(new_files)
+    leader_epochs = log.mark_clean()
+    log.recovery.checkpoint_begins()
+    return LogChanges(
+        log.written_end_offset,
+        log.log_start_offset,
+        snapshots.empty_until,
+        files,
+        new_files,
+        leader_epochs,
+        producers,
+        log.recovery.has_new_start,
+    )
