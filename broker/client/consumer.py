@@ -10,6 +10,7 @@ from functools import partial
 from millstream.broker.client.client import RETRY_BACKOFF_S, Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
+from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import (
     AbortedTransaction,
@@ -40,7 +41,6 @@ FETCH_BYTES = 50 * 1024 * 1024
 PARTITION_BYTES = 4 * 1024 * 1024
 DECOMPRESSED_BYTES_MAX = 1 << 30
 MAX_WAIT_MS = 500
-CONSUMER_REPLICA = -1
 # The position of a batch's length field. The length counts only the bytes after this field.
 _LENGTH_POSITION = 8
 

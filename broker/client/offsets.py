@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
+from millstream.broker.client.requests import CONSUMER_REPLICA, list_offsets_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
@@ -19,12 +20,7 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 )
-from millstream.protocol.messages.list_offsets import (
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
+from millstream.protocol.messages.list_offsets import ListOffsetsResponse
 from millstream.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
@@ -39,7 +35,6 @@ MAX_TIMESTAMP = -3
 EARLIEST_LOCAL = -4
 LATEST_TIERED = -5
 
-CONSUMER_REPLICA = -1
 # Later versions identify topics by id, not by name.
 OFFSET_FETCH_BY_NAME_MAX_VERSION = 9
 OFFSET_COMMIT_BY_NAME_MAX_VERSION = 9
@@ -75,13 +70,7 @@ def _list_offsets(
 ) -> dict[TopicPartition, FoundOffset]:
     found: dict[TopicPartition, FoundOffset] = {}
     for connection, led in client.by_leader(partitions):
-        topics: dict[str, ListOffsetsTopic] = {}
-        for topic, partition in led:
-            entry = topics.setdefault(topic, ListOffsetsTopic(name=topic))
-            entry.partitions.append(ListOffsetsPartition(partition_index=partition, timestamp=timestamp))
-        request = ListOffsetsRequest(
-            replica_id=CONSUMER_REPLICA, isolation_level=isolation_level, topics=list(topics.values())
-        )
+        request = list_offsets_request(led, timestamp, isolation_level)
         for response in connection.send(request, ListOffsetsResponse).topics:
             for result in response.partitions:
                 check(result.error_code, None, about=f"{response.name}-{result.partition_index}")
@@ -108,13 +97,23 @@ def offsets_at(client: Client, partitions: Sequence[TopicPartition], time_ms: in
     # The end comes first. Otherwise, records that arrive during the search would be before the result.
     end = end_offsets(client, partitions)
     found = _offsets_by_time(client, partitions, time_ms)
-    return {one: end[one] if offset < 0 else offset for one, offset in found.items()}
+    return {one: found_or_end(offset, end[one]) for one, offset in found.items()}
+
+
+def found_or_end(found: int, end: int) -> int:
+    """The offset that a time stands for. `found` is the answer of ListOffsets, which is -1 if all records are older."""
+    return end if found < 0 else found
 
 
 def within_range(client: Client, offsets: Mapping[TopicPartition, int]) -> dict[TopicPartition, int]:
     """The same offsets. Those outside their partition are replaced by its first or its end offset."""
     first, end = first_offsets(client, offsets), end_offsets(client, offsets)
-    return {one: min(max(offset, first[one]), end[one]) for one, offset in offsets.items()}
+    return {one: nearest_offset(offset, first[one], end[one]) for one, offset in offsets.items()}
+
+
+def nearest_offset(wanted: int, first: int, end: int) -> int:
+    """`wanted`, or the first or the end offset of its partition if it is outside."""
+    return min(max(wanted, first), end)
 
 
 def _offsets_by_time(

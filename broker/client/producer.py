@@ -15,15 +15,9 @@ from typing import NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.requests import produce_request
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
-from millstream.protocol.messages.produce import (
-    ACKS_ALL,
-    PartitionProduceData,
-    PartitionProduceResponse,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Compression, Header, Record, build_batch
@@ -184,19 +178,11 @@ class Producer:
         partitions = [(self._topic, partition) for partition in self._collected]
         failure: KafkaError | None = None
         for connection, led in self._client.by_leader(partitions):
-            request = ProduceRequest(
+            request = produce_request(
+                {one: self._encoded(one[1]) for one in led},
                 acks=self._acks,
                 timeout_ms=self._client.timeout_ms,
-                topic_data=[
-                    TopicProduceData(
-                        name=self._topic,
-                        topic_id=self._topic_id,
-                        partition_data=[
-                            PartitionProduceData(index=partition, records=self._encoded(partition))
-                            for _, partition in led
-                        ],
-                    )
-                ],
+                topic_ids={self._topic: self._topic_id},
             )
             if self._acks == 0:
                 connection.send_without_response(request, max_version=self._max_version)

@@ -5,13 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.client.client import Client
+from millstream.broker.client.requests import delete_records_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.messages.topics import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsResponse,
-    DeleteRecordsTopic,
-)
+from millstream.protocol.messages.topics import DeleteRecordsResponse
 
 # Explanations by error code, because DeleteRecords responses have no messages.
 _REASONS = {
@@ -35,11 +31,7 @@ def _delete_records(
     first: dict[TopicPartition, int] = {}
     failures = []
     for connection, led in client.by_leader(offsets):
-        topics: dict[str, DeleteRecordsTopic] = {}
-        for topic, partition in led:
-            entry = topics.setdefault(topic, DeleteRecordsTopic(name=topic))
-            entry.partitions.append(DeleteRecordsPartition(partition_index=partition, offset=offsets[topic, partition]))
-        request = DeleteRecordsRequest(topics=list(topics.values()), timeout_ms=client.timeout_ms)
+        request = delete_records_request({one: offsets[one] for one in led}, timeout_ms=client.timeout_ms)
         for found in connection.send(request, DeleteRecordsResponse).topics:
             for result in found.partitions:
                 if result.error_code == ErrorCode.NONE:

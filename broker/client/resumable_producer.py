@@ -13,15 +13,10 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import check
 from millstream.broker.client.producer import PRODUCE_BY_NAME_MAX_VERSION, RECORD_OVERHEAD_BYTES
+from millstream.broker.client.requests import produce_request
 from millstream.broker.client.transactions import describe_producers
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.messages.produce import (
-    ACKS_ALL,
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch
 
 BATCH_BYTES_MAX = 1024 * 1024
@@ -51,7 +46,7 @@ def write_once(
     batch_bytes = int(min(message_bytes_max, BATCH_BYTES_MAX) * BATCH_FILL) - RECORD_BATCH_HEADER_SIZE
     has_sent = False
     while unfinished := [index for index, count in counts.items() if count < len(records[index])]:
-        batches = {index: _next_batch(records[index], counts[index], batch_bytes) for index in unfinished}
+        batches = {index: next_batch(records[index], counts[index], batch_bytes) for index in unfinished}
         client.retry(partial(_send, client, topic, producer_id, batches, counts))
         has_sent = True
     return has_sent
@@ -63,7 +58,8 @@ def size_of(record: Record) -> int:
     return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
 
 
-def _next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Record]:
+def next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Record]:
+    """The records from `start` on that fit in `bytes_max`, and at least one. Their offsets count from 0."""
     batch: list[Record] = []
     size = 0
     for position in range(start, len(records)):
@@ -80,18 +76,13 @@ def _send(
 ) -> None:
     """Send one batch to each partition. Removes the batches that the partitions have now, and advances `counts`."""
     for connection, led in client.by_leader([(topic, index) for index in batches]):
-        data = [
-            PartitionProduceData(
-                index=index,
-                records=build_batch(
-                    batches[index], producer_id=producer_id, producer_epoch=0, base_sequence=counts[index]
-                ),
+        encoded = {
+            (topic, index): build_batch(
+                batches[index], producer_id=producer_id, producer_epoch=0, base_sequence=counts[index]
             )
             for _, index in led
-        ]
-        request = ProduceRequest(
-            acks=ACKS_ALL, timeout_ms=client.timeout_ms, topic_data=[TopicProduceData(name=topic, partition_data=data)]
-        )
+        }
+        request = produce_request(encoded, acks=ACKS_ALL, timeout_ms=client.timeout_ms)
         response = connection.send(request, ProduceResponse, max_version=PRODUCE_BY_NAME_MAX_VERSION)
         for result in response.responses[0].partition_responses:
             index = result.index

@@ -14,14 +14,9 @@ from dataclasses import dataclass, field
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import TimedOut, check
+from millstream.broker.client.requests import produce_request
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
-from millstream.protocol.messages.produce import (
-    ACKS_ALL,
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse,
@@ -201,15 +196,11 @@ class TransactionalProducer:
                 raise BatchRefused(error.code, error.message or error.code.name, one) from None
         failures = []
         for connection, led in self._client.by_leader(waiting):
-            topics: dict[str, TopicProduceData] = {}
-            for topic, index in led:
-                data = PartitionProduceData(index=index, records=batches[topic, index])
-                topics.setdefault(topic, TopicProduceData(name=topic)).partition_data.append(data)
-            request = ProduceRequest(
-                transactional_id=self._transactional_id,
+            request = produce_request(
+                {one: batches[one] for one in led},
                 acks=ACKS_ALL,
                 timeout_ms=round(self._client.timeout_ms * REPLICATION_SHARE),
-                topic_data=list(topics.values()),
+                transactional_id=self._transactional_id,
             )
             repeated = sent.intersection(led)
             sent.update(led)

@@ -12,19 +12,14 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 
+from millstream.broker.client.requests import produce_request
 from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.metadata import NO_LEADER, MetadataPublisher, TopicImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import LargeBatches, PartitionTable
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.produce import (
-    ACKS_ALL,
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
+from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import BatchTooLarge
 
 GROUP_ENABLE = "errors.deadletterqueue.group.enable"
@@ -167,11 +162,8 @@ class DeadLetterQueues:
         peer = self._peers.get(leader)
         if peer is None:
             peer = self._peers[leader] = self._connect(leader, "dead-letters")
-        data = PartitionProduceData(index=destination.index, records=batch)
-        request = ProduceRequest(
-            acks=ACKS_ALL,
-            timeout_ms=WRITE_TIMEOUT_MS,
-            topic_data=[TopicProduceData(name=destination.topic, partition_data=[data])],
+        request = produce_request(
+            {(destination.topic, destination.index): batch}, acks=ACKS_ALL, timeout_ms=WRITE_TIMEOUT_MS
         )
         response = await peer.send(
             request, ProduceResponse, version=PRODUCE_VERSION, timeout_ms=WRITE_TIMEOUT_MS + RESPONSE_MARGIN_MS

@@ -20,7 +20,8 @@ from dataclasses import dataclass
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.consumer import add_in_order
 from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.offsets import CONSUMER_REPLICA, EARLIEST, LATEST
+from millstream.broker.client.offsets import EARLIEST, LATEST
+from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.extensions.mirrors.batches import pieces_of
 from millstream.broker.extensions.mirrors.portions import Portion
 from millstream.broker.platform.core_sharing import run_on_any_core

@@ -18,6 +18,7 @@ from collections.abc import Callable
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError, check
+from millstream.broker.client.requests import produce_request
 from millstream.broker.client.topics import create_topic, delete_topic
 from millstream.broker.tools.bench.cluster import BenchError, all_leaders, new_client, wait_for_leaders
 from millstream.broker.tools.bench.histogram import count_latencies
@@ -26,7 +27,7 @@ from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.payload import PreparedBatch
 from millstream.broker.tools.bench.results import BenchResult, Observer, result_of
 from millstream.protocol import ErrorCode, KafkaError
-from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
+from millstream.protocol.messages.produce import ProduceResponse
 from millstream.protocol.records import Compression
 
 # Time between retries, per client. It grows with the number of clients, so that all of them together send at most 1000
@@ -71,9 +72,8 @@ class _Worker:
 
     def auto_create(self, topic: str) -> None:
         wait_for_leaders(self.client, topic, create=True, interval_s=self._ask_again_s)
-        data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=self._records)])
-        request = ProduceRequest(
-            acks=self.options.acks or 1, timeout_ms=self.options.request_timeout_ms, topic_data=[data]
+        request = produce_request(
+            {(topic, 0): self._records}, acks=self.options.acks or 1, timeout_ms=self.options.request_timeout_ms
         )
 
         def produce() -> None:

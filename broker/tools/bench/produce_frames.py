@@ -14,12 +14,12 @@ from __future__ import annotations
 
 import struct
 
+from millstream.broker.client.requests import produce_request
 from millstream.broker.tools.bench.payload import IDENTITY, IDENTITY_BYTES, PreparedBatch
 from millstream.checksum import crc32c
 from millstream.protocol import ApiKey, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import RequestHeader, encode_request_header
-from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 
 PRODUCE_VERSION = 7
 CLIENT_ID = "millstream-bench"
@@ -55,9 +55,8 @@ class ProduceFrame:
         acks: int,
         timeout_ms: int,
     ) -> None:
-        data = [PartitionProduceData(index=index, records=batch.data) for index in partitions]
-        request = ProduceRequest(
-            acks=acks, timeout_ms=timeout_ms, topic_data=[TopicProduceData(name=topic, partition_data=data)]
+        request = produce_request(
+            {(topic, index): batch.data for index in partitions}, acks=acks, timeout_ms=timeout_ms
         )
         header = RequestHeader(ApiKey.PRODUCE, PRODUCE_VERSION, 0, CLIENT_ID)
         self.buffer = bytearray(frame(encode_request_header(header), encode(request, PRODUCE_VERSION)))

@@ -10,6 +10,7 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
+from millstream.broker.client.offsets import found_or_end, nearest_offset
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.groups.share_offsets import ALTER_OFFSETS_VERSION, alter_request
 from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
@@ -102,15 +103,13 @@ async def plan_reset(
             client.close()
         notes += client.notes
         for partition, end in sorted(ends.items()):
-            # ListOffsets answers -1 if all messages are older.
-            found = at_time.get(partition, -1)
             wanted = {
                 Target.EARLIEST: starts[partition],
                 Target.LATEST: end,
-                Target.TIME: end if found < 0 else found,
+                Target.TIME: found_or_end(at_time.get(partition, -1), end),
                 Target.OFFSET: number,
             }[target]
-            after = min(max(wanted, starts[partition]), end)
+            after = nearest_offset(wanted, starts[partition], end)
             offsets.append(NewOffset(name, partition, committed.get((name, partition)), after))
     return ResetPlan(group.group, offsets, notes)
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from millstream.broker.client.producer import STRONGER_COMPRESSION
+from millstream.broker.client.requests import delete_records_request, list_offsets_request, produce_request
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.extensions.console.messages.found_records import Fetched
 from millstream.broker.metadata import NO_LEADER, TopicImage
@@ -15,25 +16,9 @@ from millstream.broker.services.end_offsets import CONSUMER, LIST_OFFSETS_VERSIO
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from millstream.protocol.messages.list_offsets import (
-    ListOffsetsPartition,
-    ListOffsetsRequest,
-    ListOffsetsResponse,
-    ListOffsetsTopic,
-)
-from millstream.protocol.messages.produce import (
-    ACKS_ALL,
-    PartitionProduceData,
-    ProduceRequest,
-    ProduceResponse,
-    TopicProduceData,
-)
-from millstream.protocol.messages.topics import (
-    DeleteRecordsPartition,
-    DeleteRecordsRequest,
-    DeleteRecordsResponse,
-    DeleteRecordsTopic,
-)
+from millstream.protocol.messages.list_offsets import ListOffsetsResponse
+from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
+from millstream.protocol.messages.topics import DeleteRecordsResponse
 from millstream.protocol.records import Compression, Record, build_batch
 
 EARLIEST = -2
@@ -85,12 +70,7 @@ class TopicClient:
         ]
         found = {}
         for leader, led in parts:
-            wanted = [ListOffsetsPartition(partition_index=partition, timestamp=timestamp) for partition in led]
-            request = ListOffsetsRequest(
-                replica_id=CONSUMER,
-                isolation_level=isolation,
-                topics=[ListOffsetsTopic(name=self.topic.name, partitions=wanted)],
-            )
+            request = list_offsets_request([(self.topic.name, index) for index in led], timestamp, isolation)
             response = await self._send(leader, request, ListOffsetsResponse, LIST_OFFSETS_VERSION, led)
             for topic in [] if response is None else response.topics:
                 for each in topic.partitions:
@@ -131,10 +111,7 @@ class TopicClient:
 
     async def produce(self, partition: int, batch: bytes) -> int | None:
         """The offset of the first record, when all in-sync replicas have it. None if it was not written."""
-        data = TopicProduceData(
-            name=self.topic.name, partition_data=[PartitionProduceData(index=partition, records=batch)]
-        )
-        request = ProduceRequest(acks=ACKS_ALL, timeout_ms=TIMEOUT_MS, topic_data=[data])
+        request = produce_request({(self.topic.name, partition): batch}, acks=ACKS_ALL, timeout_ms=TIMEOUT_MS)
         leader = self.topic.partitions[partition].leader
         response = await self._send(leader, request, ProduceResponse, PRODUCE_VERSION, [partition])
         if response is None:
@@ -163,10 +140,8 @@ class TopicClient:
         for partition in offsets:
             by_leader.setdefault(self.topic.partitions[partition].leader, []).append(partition)
         for leader, led in by_leader.items():
-            wanted = [DeleteRecordsPartition(partition_index=each, offset=offsets[each]) for each in led]
-            request = DeleteRecordsRequest(
-                topics=[DeleteRecordsTopic(name=self.topic.name, partitions=wanted)], timeout_ms=TIMEOUT_MS
-            )
+            wanted = {(self.topic.name, index): offsets[index] for index in led}
+            request = delete_records_request(wanted, timeout_ms=TIMEOUT_MS)
             response = await self._send(leader, request, DeleteRecordsResponse, DELETE_RECORDS_VERSION, led)
             for each in [] if response is None else response.topics[0].partitions:
                 if each.error_code:

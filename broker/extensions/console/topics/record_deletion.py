@@ -11,6 +11,7 @@ from typing import Annotated
 
 import msgspec
 
+from millstream.broker.client.offsets import found_or_end
 from millstream.broker.config import topic_value
 from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX, milliseconds, unused_field, whole_number
@@ -103,11 +104,10 @@ async def plan_deletion(
         wanted = end
         if before is Before.OFFSET:
             wanted = limit or 0
-        elif before is Before.TIME and partition not in at_time:
-            continue
-        elif at_time.get(partition, -1) >= 0:
-            # ListOffsets answers -1 if all messages are older.
-            wanted = at_time[partition]
+        elif before is Before.TIME:
+            if partition not in at_time:
+                continue
+            wanted = found_or_end(at_time[partition], end)
         if wanted > starts[partition]:
             lost.append(LostRecords(partition, starts[partition], wanted))
     emptied = [each.partition for each in lost if each.before == ends[each.partition]]

@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from http import HTTPStatus
 from typing import TypeVar
 
+from millstream.broker.client.resumable_producer import next_batch
 from millstream.broker.config import topic_value
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.console.cluster.cluster_views import CopyProgress
@@ -43,8 +44,6 @@ KEPT_MAX = 20
 SHOWN_S = 600.0
 # The size of a batch before compression, unless the topic only accepts smaller ones.
 BATCH_BYTES = 512 * 1024
-# What a record has at most besides its key, value and headers, and a header besides its name and value.
-RECORD_BYTES, HEADER_BYTES = 36, 10
 # How often a step is repeated while leaders move, with growing pauses.
 ATTEMPTS_MAX = 10
 PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
@@ -277,23 +276,11 @@ def _read(
     return part, list(_batches(records, bytes_max)), _compression(fetched)
 
 
-def _batches(records: Iterable[Record], bytes_max: int) -> Iterator[list[Record]]:
-    """Divide records into batches, each with offsets from 0 on, as a producer sends them.
-
-    A record that is too large has a batch of its own."""
-    batch: list[Record] = []
-    size = RECORD_BATCH_HEADER_SIZE
-    for record in records:
-        length = RECORD_BYTES + len(record.key or b"") + len(record.value or b"")
-        for name, value in record.headers:
-            length += HEADER_BYTES + len(name.encode("utf-8", "surrogateescape")) + len(value or b"")
-        if batch and size + length > bytes_max:
-            yield batch
-            batch, size = [], RECORD_BATCH_HEADER_SIZE
-        batch.append(Record(len(batch), record.timestamp, record.key, record.value, record.headers))
-        size += length
-    if batch:
+def _batches(records: list[Record], bytes_max: int) -> Iterator[list[Record]]:
+    start = 0
+    while batch := next_batch(records, start, bytes_max - RECORD_BATCH_HEADER_SIZE):
         yield batch
+        start += len(batch)
 
 
 def _compression(fetched: Fetched) -> Compression:
