@@ -19,6 +19,7 @@ from millstream.broker.services import Services
 if TYPE_CHECKING:
     from millstream.broker.extensions.admin.admin_port import AdminPort
     from millstream.broker.extensions.admin.meter import NodeMeter
+    from millstream.broker.extensions.console.console import Console
     from millstream.broker.extensions.faults.control import FaultControl
     from millstream.broker.extensions.mirrors.mirrors import Mirrors
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
@@ -78,7 +79,13 @@ def build_admin_port(
         replica_changes=replica_changes,
         ask_registry=None if registry is None else registry.look_up,
     )
-    return AdminPort(sources, count_requests, other_processes)
+    return AdminPort(sources, count_requests, _import_console, other_processes)
+
+
+def _import_console() -> type[Console]:
+    from millstream.broker.extensions.console.console import Console
+
+    return Console
 
 
 def http_tls(listeners: Sequence[Listener], *, is_enabled: bool) -> ssl.SSLContext | None:

@@ -16,7 +16,7 @@ import logging
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from importlib import import_module
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from millstream.broker.config import host_and_port, local_host
 from millstream.broker.extensions.admin.console_access import needs_login, why_no_console
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
 
     from millstream.broker.extensions.admin.metrics import MetricsPage
     from millstream.broker.extensions.admin.other_processes import OtherProcesses
-    from millstream.broker.extensions.console.console import Console
 
 logger = logging.getLogger(__name__)
 
@@ -62,16 +61,25 @@ CONSOLE_PATHS = {
 PROBE_HEADERS = {"Connection": "close"}
 
 
+class Console(Protocol):
+    """Answers the requests for `CONSOLE_PATHS`."""
+
+    async def answer(self, request: HttpRequest) -> HttpResponse: ...
+
+    def stop(self) -> None: ...
+
+
 class AdminPort:
     """The HTTP server for health checks, metrics and the console.
 
     `count_requests` is called for the first request of metrics, so that a node which is never scraped does no work for
-    them. `other_processes`: see `Node`."""
+    them. `import_console` returns the console's class, and is called on a thread. `other_processes`: see `Node`."""
 
     def __init__(
         self,
         sources: MetricsSources,
         count_requests: Callable[[], None],
+        import_console: Callable[[], Callable[[MetricsSources], Console]],
         other_processes: Mapping[int, int] | None = None,
     ) -> None:
         self.port = -1
@@ -83,6 +91,7 @@ class AdminPort:
         self._sources = sources
         self._services = sources.services
         self._count_requests = count_requests
+        self._import_console = import_console
         self._host = ""
         self._console: Console | None = None
         # The console's URL. Empty if it is off.
@@ -147,13 +156,11 @@ class AdminPort:
             raise HttpError(HTTPStatus.FORBIDDEN, "another site sent this request")
         # Imported for the first visit, so that a node without visitors does not load it. In a thread, because it takes
         # longer than clients should wait.
-        await asyncio.to_thread(import_module, "millstream.broker.extensions.console.console")
-        from millstream.broker.extensions.console.console import Console
-
+        new_console = await asyncio.to_thread(self._import_console)
         if self._console is None:
             if not self._services.state.serves_clients:
                 raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, "the node is starting. Try again in a moment")
-            self._console = Console(self._sources)
+            self._console = new_console(self._sources)
         return await self._console.answer(request)
 
     async def _metrics_response(self, request: HttpRequest) -> HttpResponse:

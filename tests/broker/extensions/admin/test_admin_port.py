@@ -36,7 +36,7 @@ async def admin_port(state: NodeState | None = None) -> AsyncIterator[int]:
         state=state,
         health=NodeHealth(1, disk, state, offline_count=lambda: 0, certificates=list, now_ms=SystemClock().now_ms),
     )
-    admin = AdminPort(MetricsSources(services, [], absent, absent, absent), count_requests=lambda: None)
+    admin = AdminPort(MetricsSources(services, [], absent, absent, absent), lambda: None, import_console=absent)
     port = await admin.start("127.0.0.1", 0)
     yield port
     admin.stop()
