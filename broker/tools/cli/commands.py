@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from functools import cache
 from importlib import import_module
 from typing import Annotated, Any
 
@@ -68,6 +69,11 @@ _COMPLETION_VARIABLE = "_MILLSTREAM_COMPLETE"
 def app_for(arguments: Sequence[str]) -> typer.Typer:
     """The typer app for one command line. Only the command that it runs is imported; the others are summaries."""
     called = next((argument for argument in arguments if not argument.startswith("-")), None)
+    return _app_with(tuple(name for name in SUMMARIES if name == called or _COMPLETION_VARIABLE in os.environ))
+
+
+@cache
+def _app_with(imported: tuple[str, ...]) -> typer.Typer:
     app = typer.Typer(
         name="millstream",
         cls=HelpGroup,
@@ -81,7 +87,7 @@ def app_for(arguments: Sequence[str]) -> typer.Typer:
     )
     app.callback()(_root)
     for name, summary in SUMMARIES.items():
-        if name != called and _COMPLETION_VARIABLE not in os.environ:
+        if name not in imported:
             app.command(name, help=summary)(_not_called)
             continue
         command = command_named(name)
