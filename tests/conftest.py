@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import functools
 import gc
 import os
+import random
 import signal
+import subprocess
 import sys
 import uuid
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+import typer.main
 from hypothesis import HealthCheck, settings
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
+from support.processes.broker_starter import BrokerStarter
 
 from millstream.broker.platform.cores import usable_cores
 
@@ -24,6 +30,9 @@ os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 settings.register_profile("default", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("fast", settings.get_profile("default"), max_examples=25)
 settings.load_profile("default")
+
+# Tests run thousands of commands in their own process. Typer would inspect all options again for each of them.
+typer.main.get_command = functools.cache(typer.main.get_command)
 
 # A shell starts background jobs with SIGINT ignored, and their children inherit that. Tests send SIGINT to brokers.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -66,8 +75,37 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     return True if is_omitted and collection_path.parent == Path(__file__).parent else None
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """What the collection makes exists until the end, so the garbage collector need not visit it, now or later."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    """Each worker imports the files in another order, so that it finds most of them compiled by the others."""
+    report = yield
+    if _is_worker(collector.config) and isinstance(collector, pytest.Directory):
+        random.Random().shuffle(report.result)
+    return report
+
+
+def _is_worker(config: pytest.Config) -> bool:
+    return hasattr(config, "workerinput")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Mark slow and exhaustive tests. Every exhaustive test is also slow."""
+    if _is_worker(config):
+        items.sort(key=lambda item: item.path.parts)  # all workers must have the same order
     here = Path(__file__).parent
     for item in items:
         folder = item.path.relative_to(here).parts[0]
@@ -81,32 +119,35 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.slow)
 
 
-def pytest_collection_finish() -> None:
-    """Exclude what the collection made from later garbage collections. It exists until the end."""
-    gc.collect()
-    gc.freeze()
-
-
 # The running test, if it is not marked as slow.
 _fast_test: str | None = None
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object]:
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> Generator[None, object, object]:
     global _fast_test
     _fast_test = None if item.get_closest_marker("slow") else item.nodeid
     try:
         return (yield)
     finally:
         _fast_test = None
+        if nextitem is not None and nextitem.path != item.path:
+            # What outlives its file is a cache. The collections of later tests are much shorter without it.
+            gc.collect()
+            gc.freeze()
 
 
-def _refuse_processes(event: str, arguments: tuple[object, ...]) -> None:
-    if event == "subprocess.Popen" and _fast_test is not None:
-        raise AssertionError(f"{_fast_test} starts a process: mark it with @pytest.mark.slow")
+def _only_in_slow_tests(start_process: Callable[..., Any]) -> Callable[..., Any]:
+    @functools.wraps(start_process)
+    def checked(*arguments: Any, **options: Any) -> Any:
+        assert _fast_test is None, f"{_fast_test} starts a process: mark it with @pytest.mark.slow"
+        return start_process(*arguments, **options)
+
+    return checked
 
 
-sys.addaudithook(_refuse_processes)
+subprocess.Popen.__init__ = _only_in_slow_tests(subprocess.Popen.__init__)
+BrokerStarter.start = _only_in_slow_tests(BrokerStarter.start)
 
 
 @pytest.fixture(scope="module")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import io
+import os
 import tokenize
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -35,13 +36,17 @@ class SourceFile:
     def tree(self) -> ast.Module:
         return ast.parse(self.text, self.name)
 
+    @cached_property
+    def nodes(self) -> list[ast.AST]:
+        return list(ast.walk(self.tree))
+
     @property
     def comments(self) -> Iterator[str]:
         """Comments and docstrings."""
         for token in tokenize.generate_tokens(io.StringIO(self.text).readline):
             if token.type == tokenize.COMMENT:
                 yield token.string
-        for node in ast.walk(self.tree):
+        for node in self.nodes:
             if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
                 yield ast.get_docstring(node) or ""
 
@@ -72,13 +77,12 @@ def text_files() -> list[SourceFile]:
 
 
 def _walk() -> Iterator[SourceFile]:
-    for path in sorted(ROOT.rglob("*")):
-        inside = path.relative_to(ROOT).parts
-        if any(_is_skipped(part) for part in inside[:-1]):
-            continue
-        # In a linked worktree `.git` is a file.
-        if path.is_file() and path.suffix in TEXT_SUFFIXES and path.name != ".git":
-            yield SourceFile(path)
+    for directory, folders, names in os.walk(ROOT):
+        folders[:] = sorted(folder for folder in folders if not _is_skipped(folder))
+        for path in sorted(Path(directory, name) for name in names):
+            # In a linked worktree `.git` is a file.
+            if path.is_file() and path.suffix in TEXT_SUFFIXES and path.name != ".git":
+                yield SourceFile(path)
 
 
 def _is_skipped(directory: str) -> bool:

@@ -46,7 +46,7 @@ def test_every_message_in_the_manual_is_logged() -> None:
     texts = [
         node.value
         for file in product_files()
-        for node in ast.walk(file.tree)
+        for node in file.nodes
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     ]
     assert not [phrase for phrase in phrases if not any(phrase in text for text in texts)]

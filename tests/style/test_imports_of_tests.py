@@ -19,7 +19,7 @@ def imported_names() -> set[tuple[str, str]]:
         (node.module, alias.name)
         for file in text_files()
         if file.path.suffix == ".py" and file.name.startswith(("tests/", "scripts/"))
-        for node in ast.walk(file.tree)
+        for node in file.nodes
         if isinstance(node, ast.ImportFrom) and (node.module or "").partition(".")[0] in OWN_PACKAGES
         for alias in node.names
     }

@@ -57,7 +57,7 @@ def imports_of_modules(files: list[SourceFile]) -> dict[str, set[str]]:
 
 
 def imported_modules(file: SourceFile, installed: set[str]) -> Iterator[str]:
-    for node in ast.walk(file.tree):
+    for node in file.nodes:
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names if alias.name in installed)
         elif isinstance(node, ast.ImportFrom) and node.module in installed:
@@ -70,7 +70,7 @@ def test_only_the_command_line_uses_print() -> None:
         f"{file.name}:{node.lineno}"
         for file in product_files()
         if not file.name.startswith("broker/tools/cli/")
-        for node in ast.walk(file.tree)
+        for node in file.nodes
         if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "print"
     ]
     assert not printing

@@ -41,7 +41,7 @@ def attributes() -> frozenset[str]:
         node.attr
         for file in product_files()
         if not file.name.startswith(("broker/config/", "broker/tools/cli/"))
-        for node in ast.walk(file.tree)
+        for node in file.nodes
         if isinstance(node, ast.Attribute)
     )
 

@@ -58,8 +58,6 @@ class BrokerStarter:
 
     def start(self, arguments: list[str], errors: int) -> RunningProcess:
         """Run `python -m millstream ARGUMENTS`. Standard error goes to the file descriptor `errors`."""
-        # Only fast tests refuse this event (conftest.py). Without it, they would not notice a forked process.
-        sys.audit("subprocess.Popen", sys.executable, arguments, None, None)
         output, write_output = os.pipe()
         ended, write_ended = os.pipe()
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
