@@ -16,6 +16,7 @@ from support.faults.wire import PRODUCE_VERSION, Wire, produce_request
 from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
+from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
@@ -67,9 +68,7 @@ def leader_and_isr(cluster: ClusterProcess, topic: str) -> tuple[int, set[int]]:
 
 def wait_until_in_sync(cluster: ClusterProcess, topic: str, *replicas: int) -> None:
     cluster.wait_until_applied()
-    deadline = time.monotonic() + PATIENCE_S
-    while leader_and_isr(cluster, topic)[1] != set(replicas):
-        assert time.monotonic() < deadline, leader_and_isr(cluster, topic)
+    wait_until(lambda: leader_and_isr(cluster, topic)[1] == set(replicas), f"{replicas} of {topic} are in sync")
 
 
 def voters(cluster: ClusterProcess) -> dict[int, bytes]:

@@ -6,13 +6,13 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from support.processes.ports import free_run_of_ports
+from support.waiting import wait_until
 
 TIMEOUT_S = 60.0
 
@@ -32,12 +32,11 @@ def client_settings(path: str) -> dict[str, str]:
 
 def wait_until_in_sync(client: AdminClient, topic: str, *, replicas: int) -> None:
     """Any node answers the client. It may not know a new topic yet."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while True:
-        found = client.list_topics(topic, TIMEOUT_S).topics[topic]
-        if [len(partition.isrs) for partition in found.partitions.values()] == [replicas]:
-            return
-        assert time.monotonic() < deadline, found.partitions
+
+    def isr_sizes() -> list[int]:
+        return [len(each.isrs) for each in client.list_topics(topic, TIMEOUT_S).topics[topic].partitions.values()]
+
+    wait_until(lambda: isr_sizes() == [replicas], f"{replicas} replicas of {topic} are in sync")
 
 
 def test_secure_cluster_replicates_and_needs_a_login(tmp_path: Path) -> None:

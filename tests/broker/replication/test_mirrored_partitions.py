@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from typing import Any
 
+from support.network.served import until
 from support.processes.data_node import DataNode, data_node
 
 from millstream.broker.metadata import METADATA_VERSION
@@ -40,7 +41,7 @@ class Leader:
 
     async def answer(self, number: int, partition: Partition, **data: Any) -> None:
         """Answer the request with this number, as soon as it has arrived. `data` is that of the partition."""
-        await wait_until(lambda: len(self.answers) > number)
+        await until(lambda: len(self.answers) > number)
         partitions = [PartitionData(log_start_offset=0, **data)] if data else []
         topics = [FetchableTopicResponse(topic_id=partition.topic_id, partitions=partitions)]
         self.answers[number].set_result(FetchResponse(session_id=5, responses=topics))
@@ -76,12 +77,6 @@ def follow(fetcher: Fetcher, partition: Partition) -> None:
     fetcher.add(partition)
 
 
-async def wait_until(is_done: Callable[[], bool]) -> None:
-    async with asyncio.timeout(60):
-        while not is_done():  # noqa: ASYNC110 - the disk is simulated, and nothing else takes time
-            await asyncio.sleep(0)
-
-
 def test_follower_syncs_copied_records_apart_from_other_clients_and_before_it_fetches_more() -> None:
     with node_with_copy() as (node, copied):
         leader = Leader()
@@ -89,7 +84,7 @@ def test_follower_syncs_copied_records_apart_from_other_clients_and_before_it_fe
         async def begin() -> Fetcher:
             follow(fetcher := fetcher_of(node, leader), copied)
             await leader.answer(0, copied, high_watermark=0, records=RECORDS)
-            await wait_until(lambda: copied.log.journalled_end_offset == 1)
+            await until(lambda: copied.log.journalled_end_offset == 1)
             return fetcher
 
         fetcher = node.metadata.run(begin())
@@ -98,7 +93,7 @@ def test_follower_syncs_copied_records_apart_from_other_clients_and_before_it_fe
         node.commit()
         synced = {path for operation, path in node.disk.trace[synced_before:] if operation == "datasync"}
         assert synced and not [path for path in synced if "copied-0" in path]
-        node.metadata.run(wait_until(lambda: len(leader.fetch_offsets) > 1))
+        node.metadata.run(until(lambda: len(leader.fetch_offsets) > 1))
         assert leader.fetch_offsets == [0, 1]
         node.metadata.run(fetcher.stop())
 
@@ -111,16 +106,16 @@ def test_answer_about_a_former_position_does_not_delete_records_that_are_being_s
         async def begin() -> Fetcher:
             follow(fetcher := fetcher_of(node, leader), copied)
             await leader.answer(0, copied)
-            await wait_until(lambda: len(leader.answers) == 2)
+            await until(lambda: len(leader.answers) == 2)
             follow(fetcher, other)
             await leader.answer(1, copied, high_watermark=1, records=RECORDS)
             await leader.answer(2, copied, high_watermark=0, error_code=ErrorCode.OFFSET_OUT_OF_RANGE)
-            await wait_until(lambda: copied.log.journalled_end_offset == 1)
+            await until(lambda: copied.log.journalled_end_offset == 1)
             return fetcher
 
         fetcher = node.metadata.run(begin())
         assert not copied.is_truncating
         node.commit()
-        node.metadata.run(wait_until(lambda: len(leader.fetch_offsets) > 2))
+        node.metadata.run(until(lambda: len(leader.fetch_offsets) > 2))
         assert leader.fetch_offsets == [0, 0, 1]
         node.metadata.run(fetcher.stop())

@@ -16,6 +16,7 @@ import pytest
 from confluent_kafka import TopicPartition
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition
+from support.waiting import wait_until
 
 from millstream.broker.platform.data_directory import no_changed_files
 from millstream.broker.tools.cli.app import run
@@ -108,10 +109,7 @@ def test_all_partitions_are_copied_at_the_same_moment(
 
 
 def wait_until_written(written: Callable[[], int], count: int) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while written() < count:
-        assert time.monotonic() < deadline
-        time.sleep(0.01)  # the writer is another thread
+    wait_until(lambda: written() >= count, f"{count} records are written")
 
 
 def test_throttled_backup_is_not_faster_than_its_limit(

@@ -6,13 +6,13 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -61,12 +61,6 @@ def messages(broker, topic):
 
 def lines(broker, topic):
     return sorted((message.key() + b":" + message.value()).decode() for message in messages(broker, topic))
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline
 
 
 def test_records_are_those_that_produce_would_write(apply, broker, topic):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
+from support.waiting import wait_until
 
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.group_consumer import assign_ranges
@@ -111,13 +111,12 @@ class GroupOfProcesses:
 
     def _wait_until_shared(self) -> None:
         """Wait until the coordinator has assigned half of the partitions to each member."""
-        deadline = time.monotonic() + WAIT_S
         with client_of(self.bootstrap) as client:
-            while [len(member.assignment) for member in describe_group(client, self.topic).members] != [
-                PARTITIONS // 2,
-                PARTITIONS // 2,
-            ]:
-                assert time.monotonic() < deadline
+
+            def shares() -> list[int]:
+                return [len(member.assignment) for member in describe_group(client, self.topic).members]
+
+            wait_until(lambda: shares() == [PARTITIONS // 2] * 2, "each member has half of the partitions")
 
 
 @contextmanager
