@@ -1,8 +1,12 @@
 """Reads the parts of DER (X.690) that certificates and key stores need, and the subject of a certificate.
 
-Principals are compared with those in ACLs as text, so the subject must have exactly the form of Java's
-`X500Principal.getName()`, which is based on RFC 2253. That form needs the encoded bytes of values, which
-`cryptography` does not return. That library also refuses some certificates that OpenSSL and Java accept.
+`cryptography` cannot do this job (tests/broker/security/test_der.py has the cases):
+
+- It refuses some certificates that OpenSSL accepts, and the names in others. Their users could not log in, and their
+  expiry and renewal would not be checked.
+- Principals are compared with those in ACLs as text, so the subject must have exactly the form of Java's
+  `X500Principal.getName()`, which is based on RFC 2253. Its own form differs.
+- It does not know the encryption of keys in JKS stores.
 """
 
 from __future__ import annotations
