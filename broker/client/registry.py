@@ -6,7 +6,6 @@ import json
 import ssl
 from base64 import b64encode
 from http import HTTPStatus
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -45,8 +44,7 @@ class RegistryClient:
         if not host or parts.scheme not in ("http", "https"):
             # Without the address, which may contain a password.
             raise ClientError("use an address such as http://127.0.0.1:8081 for the schema registry")
-        self._is_encrypted = parts.scheme == "https"
-        self._host, self._port, self._path = host, port, parts.path.rstrip("/")
+        self._url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
         self._timeout_s = timeout_s
         self._tls = tls
         self._headers = {"Accept": "application/json"}
@@ -62,27 +60,18 @@ class RegistryClient:
 
     def ask(self, method: str, path: str, body: Any = None) -> Any:
         """The response as JSON, or None if the registry does not have this. Raises ClientError."""
-        connection: HTTPConnection
-        connect_timeout_s = min(self._timeout_s, CONNECT_TIMEOUT_S)
-        if self._is_encrypted:
-            context = self._tls or ssl.create_default_context()
-            connection = HTTPSConnection(self._host, self._port, timeout=connect_timeout_s, context=context)
-        else:
-            connection = HTTPConnection(self._host, self._port, timeout=connect_timeout_s)
+        # Imported late: most commands and nodes that import this module never ask a registry.
+        from millstream.broker.blocking_http import FAILURES, HttpClient, reason_of
+
+        client = HttpClient(timeout_s=self._timeout_s, connect_timeout_s=CONNECT_TIMEOUT_S, tls=self._tls)
         headers, data = self._headers, None
         if body is not None:
             headers, data = {**headers, "Content-Type": "application/json"}, json.dumps(body).encode()
         try:
-            connection.connect()
-            connection.sock.settimeout(self._timeout_s)
-            connection.request(method, self._path + path, data, headers)
-            response = connection.getresponse()
-            content = response.read(RESPONSE_BYTES_MAX)
-        except (OSError, HTTPException) as error:
-            reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-            raise ClientError(f"the schema registry at {self.address} does not answer: {reason}") from None
-        finally:
-            connection.close()
+            with client.request(method, self._url + path, headers=headers, body=data) as response:
+                content = response.read(RESPONSE_BYTES_MAX)
+        except FAILURES as error:
+            raise ClientError(f"the schema registry at {self.address} does not answer: {reason_of(error)}") from None
         return read_answer(response.status, content, self.address)
 
 

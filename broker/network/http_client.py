@@ -1,4 +1,7 @@
-"""One HTTP request from the event loop, on a connection of its own. The caller limits its time."""
+"""One HTTP request from the event loop, on a connection of its own. The caller limits its time.
+
+It uses no proxy and follows no redirect. Commands and worker threads use blocking_http.py.
+"""
 
 from __future__ import annotations
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import urllib.request
 
+from millstream.broker.blocking_http import FAILURES, HttpClient, ResponseTooLarge
 from millstream.broker.config import ConfigError, SecuritySettings
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.installation import how_to_install_extra
@@ -43,7 +43,7 @@ class TokenKeySource:
             self.keys.load(_fetch(self._url))
         except ImportError:
             raise ConfigError(f"OAUTHBEARER needs PyJWT: {how_to_install_extra('oauth')}", key=None) from None
-        except (OSError, ValueError) as error:
+        except FAILURES as error:
             key = "sasl.oauthbearer.jwks.endpoint.url"
             raise ConfigError(f"{key}: no keys from {self._url}: {error}", key=key) from None
         self._schedule()
@@ -69,14 +69,16 @@ class TokenKeySource:
     async def _load(self) -> None:
         try:
             self.keys.load(await in_worker(_fetch, self._url))
-        except (OSError, ValueError) as error:
+        except FAILURES as error:
             logger.warning("the keys for OAUTHBEARER stay as they are: %s: %s", self._url, error)
 
 
 def _fetch(url: str) -> bytes:
-    """Download the document with the keys. Raises OSError or ValueError."""
-    with urllib.request.urlopen(url, timeout=FETCH_TIMEOUT_S) as response:
-        document = response.read(DOCUMENT_BYTES_MAX + 1)
-    if len(document) > DOCUMENT_BYTES_MAX:
-        raise ValueError("the document is too long")
-    return bytes(document)
+    """Download the document with the keys. Raises one of FAILURES."""
+    client = HttpClient(timeout_s=FETCH_TIMEOUT_S, uses_proxy=True, follows_redirects=True)
+    with client.request("GET", url) as response:
+        response.require_success()
+        try:
+            return response.read(DOCUMENT_BYTES_MAX)
+        except ResponseTooLarge:
+            raise ValueError("the document is too long") from None

@@ -12,13 +12,11 @@ import json
 import re
 import threading
 import time
-import urllib.request
 from base64 import b64encode
 from collections.abc import Mapping
-from http.client import HTTPException
-from typing import Any
 from urllib.parse import urlencode, urlsplit
 
+from millstream.broker.blocking_http import FAILURES, HttpClient
 from millstream.broker.config import ConfigError
 from millstream.broker.security.login import LoginFailed
 
@@ -30,13 +28,7 @@ ANSWER_BYTES_MAX = 64 * 1024
 RENEWED_AFTER = 0.8
 _TOKEN = re.compile(r"[A-Za-z0-9\-_.~+/=]+")
 _EXTENSION = "extension_"
-
-
-class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """Refuses HTTP redirects, which could send the client secret elsewhere."""
-
-    def redirect_request(self, *arguments: Any) -> None:
-        return None
+_CLIENT = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True)
 
 
 class TokenSource:
@@ -63,13 +55,7 @@ class TokenSource:
             if time.monotonic() >= self._renewed_at_s:
                 try:
                     self._token, valid_s = self._fetch()
-                except (
-                    OSError,
-                    ValueError,
-                    LookupError,
-                    TypeError,
-                    HTTPException,
-                ) as error:  # without the answer, which may be a secret
+                except (*FAILURES, LookupError, TypeError) as error:  # without the answer, which may be a secret
                     place = urlsplit(self._url).hostname or "its file"
                     reason = getattr(error, "reason", None) or getattr(error, "strerror", None) or "no valid answer"
                     raise LoginFailed(f"there is no token from {place}: {reason}") from None
@@ -78,24 +64,27 @@ class TokenSource:
 
     def _fetch(self) -> tuple[str, float]:
         """The token, and for how long it is valid."""
-        request = urllib.request.Request(self._url)
-        if not self._is_file:
+        if self._is_file:
+            token, valid_s = self._read("GET").strip(), 0.0
+        else:
             form = {"grant_type": "client_credentials"}
             if "scope" in self._options:
                 form["scope"] = self._options["scope"]
             login = f"{self._options['clientId']}:{self._options['clientSecret']}"
-            request.data = urlencode(form).encode()
-            request.add_header("Authorization", f"Basic {b64encode(login.encode()).decode()}")
-        with urllib.request.build_opener(_NoRedirects).open(request, timeout=TIMEOUT_S) as response:
-            answer = response.read(ANSWER_BYTES_MAX).decode()
-        if self._is_file:
-            token, valid_s = answer.strip(), 0.0
-        else:
-            found = json.loads(answer)
+            headers = {
+                "Authorization": f"Basic {b64encode(login.encode()).decode()}",
+                "Content-Type": "application/x-www-form-urlencoded",
+            }
+            found = json.loads(self._read("POST", headers, urlencode(form).encode()))
             token, valid_s = str(found["access_token"]), float(found.get("expires_in", 0))
         if not _TOKEN.fullmatch(token):
             raise ValueError("not a token")
         return token, valid_s
+
+    def _read(self, method: str, headers: Mapping[str, str] | None = None, body: bytes | None = None) -> str:
+        with _CLIENT.request(method, self._url, headers=headers, body=body) as response:
+            response.require_success()
+            return response.read(ANSWER_BYTES_MAX).decode()
 
 
 class OAuthClient:

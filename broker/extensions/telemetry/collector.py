@@ -10,11 +10,11 @@ import asyncio
 import email.utils
 import logging
 import time
-import urllib.request
 from collections import deque
 from http.client import BadStatusLine, HTTPException
 from urllib.error import HTTPError
 
+from millstream.broker.blocking_http import HttpClient
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.platform.clock import Clock
@@ -30,6 +30,8 @@ RETRY_S_MAX = 300.0
 FIRST_WAIT_S, WAIT_S_MAX = 0.1, 30.0
 PATH = "/v1/metrics"
 
+_CLIENT = HttpClient(timeout_s=TIMEOUT_S, uses_proxy=True, follows_redirects=True)
+_HEADERS = {"Content-Type": "application/x-protobuf"}
 # HTTP statuses after which the same request may succeed later, according to the OTLP specification.
 _BUSY = frozenset({429, 502, 503, 504})
 # The first bytes of HTTP/2, by which a gRPC server begins each connection: the type of the frame is SETTINGS.
@@ -113,12 +115,10 @@ class Collector:
 
     def _post(self, metrics: bytes) -> None:
         """Send metrics in one HTTP request. Raises _Busy or _Refused."""
-        request = urllib.request.Request(self._url, metrics, {"Content-Type": "application/x-protobuf"})
         try:
-            with urllib.request.urlopen(request, timeout=TIMEOUT_S):
-                pass
+            with _CLIENT.request("POST", self._url, headers=_HEADERS, body=metrics) as response:
+                response.require_success()
         except HTTPError as error:
-            error.close()
             if error.code in _BUSY:
                 raise _Busy(error, _seconds_of(error.headers.get("Retry-After"))) from None
             raise _Refused(error) from None

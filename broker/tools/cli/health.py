@@ -62,7 +62,10 @@ def _problem(host: str, port: int, path: str, *, uses_tls: bool) -> str:
 
 
 def _get(host: str, port: int, path: str, *, uses_tls: bool) -> tuple[int, str]:
-    """Status and content of a response. Without http.client, whose import takes longer than the rest."""
+    """Status and content of a response.
+
+    This is the only request that does not use blocking_http.py. The import of any HTTP parser takes longer than the
+    rest of the command, and the admin port sends these responses in one piece."""
     with _connect(host, port, uses_tls=uses_tls) as connection:
         connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
         response = b""

@@ -2,31 +2,30 @@
 
 from __future__ import annotations
 
-import http.client
 import json
 from collections.abc import Mapping
+from http import HTTPStatus
 from typing import Any
 
+from millstream.broker.blocking_http import FAILURES, HttpClient, reason_of
 from millstream.broker.client.errors import ClientError
 
 TIMEOUT_S = 60.0
+RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 
 
 def call_node(address: str, method: str, path: str, body: Mapping[str, object] | None = None) -> Any:
     """The decoded response. `address` is `host:port`. Raises ClientError if the request fails or is refused."""
-    connection = http.client.HTTPConnection(address.removeprefix("http://").rstrip("/"), timeout=TIMEOUT_S)
+    url = f"http://{address.removeprefix('http://').rstrip('/')}{path}"
+    content = None if body is None else json.dumps(body).encode()
     try:
-        connection.request(method, path, None if body is None else json.dumps(body))
-        response = connection.getresponse()
-        answer = json.loads(response.read())
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        reason = getattr(error, "strerror", None) or error
+        with HttpClient(timeout_s=TIMEOUT_S).request(method, url, body=content) as response:
+            answer = json.loads(response.read(RESPONSE_BYTES_MAX))
+    except FAILURES as error:
         raise ClientError(
-            f"no node for tests responds at {address} ({reason}). Start one with "
+            f"no node for tests responds at {address} ({reason_of(error)}). Start one with "
             "`millstream serve --set test.control.port=9099`, or give another address with --control"
         ) from None
-    finally:
-        connection.close()
-    if response.status != http.client.OK:
+    if response.status != HTTPStatus.OK:
         raise ClientError(answer["error"])
     return answer

@@ -1,0 +1,213 @@
+"""The HTTP clients for threads and for the event loop, and what their callers choose about proxies and redirects."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import ssl
+import subprocess
+import sys
+import threading
+from contextlib import contextmanager, suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+import trustme
+
+from millstream.broker.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.network.http_client import exchange
+from millstream.broker.security.login import LoginFailed
+from millstream.broker.security.oauth_client import TokenSource
+from millstream.broker.tools.cli.node_control import call_node
+
+TIMEOUT_S = 30.0
+CLIENT = HttpClient(timeout_s=TIMEOUT_S)
+FOLLOWING = HttpClient(timeout_s=TIMEOUT_S, follows_redirects=True)
+LOGIN = {"clientId": "mirror", "clientSecret": "secret"}
+CHUNKS = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n3\r\nllo\r\n0\r\n\r\n"
+
+
+def answer(content=b"{}", status="200 OK", header="Server: test"):
+    return f"HTTP/1.1 {status}\r\n{header}\r\nContent-Length: {len(content)}\r\n\r\n".encode() + content
+
+
+def redirect(url, status=302):
+    return answer(status=f"{status} Moved", header=f"Location: {url}")
+
+
+FRAMINGS = {"length": answer(b"hello"), "chunks": CHUNKS, "until closed": b"HTTP/1.0 200 OK\r\n\r\nhello"}
+
+
+class Handler(BaseHTTPRequestHandler):
+    def respond(self):
+        self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.server.requests.append(self)
+        with suppress(OSError):
+            self.wfile.write(self.server.answers.pop(0))
+
+    do_GET = do_POST = do_CONNECT = respond
+
+
+@contextmanager
+def serving(*answers, tls=None):
+    """A server that sends these bytes, one answer for each request."""
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.answers, server.requests = list(answers), []
+        server.url = f"{'https' if tls else 'http'}://127.0.0.1:{server.server_port}"
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
+        try:
+            yield server
+        finally:
+            server.shutdown()
+
+
+@pytest.fixture(autouse=True)
+def no_proxy_of_this_machine(monkeypatch):
+    for name in ("http_proxy", "https_proxy", "no_proxy"):
+        monkeypatch.delenv(name, raising=False)
+        monkeypatch.delenv(name.upper(), raising=False)
+
+
+def get(url, bytes_max=100, client=CLIENT):
+    with client.request("GET", url) as response:
+        return response.status, response.read(bytes_max)
+
+
+def get_on_event_loop(url, bytes_max=100):
+    address = ("127.0.0.1", int(url.rpartition(":")[2]))
+    return asyncio.run(exchange(address, "GET", "/", headers={"Host": "127.0.0.1"}, response_bytes_max=bytes_max))
+
+
+@pytest.mark.parametrize("fetch", [get, get_on_event_loop])
+@pytest.mark.parametrize("framing", FRAMINGS)
+def test_content_is_read_up_to_the_limit(fetch, framing):
+    with serving(FRAMINGS[framing], FRAMINGS[framing]) as server:
+        assert fetch(server.url, 5) == (200, b"hello")
+        with pytest.raises((ResponseTooLarge, OSError), match="too large"):
+            fetch(server.url, 4)
+
+
+@pytest.mark.parametrize("fetch", [get, get_on_event_loop])
+@pytest.mark.parametrize("sent", [b"", b"SSH-2.0\r\n\r\n", CHUNKS[:-9]])
+def test_broken_response_is_a_failure(fetch, sent):
+    with serving(sent) as server, pytest.raises(FAILURES):
+        fetch(server.url)
+
+
+def test_refusal_has_its_status_headers_and_content():
+    refusal = answer(b"later", "503 Busy", "Retry-After: 7")
+    with serving(refusal) as server, CLIENT.request("GET", server.url) as response:
+        assert (response.status, response.headers["retry-after"], response.read(5)) == (503, "7", b"later")
+        with pytest.raises(OSError, match="HTTP Error 503: Busy"):
+            response.require_success()
+
+
+def test_silent_server_and_closed_port_are_explained():
+    with socket.socket() as silent:
+        silent.bind(("127.0.0.1", 0))
+        silent.listen()
+        url = f"http://127.0.0.1:{silent.getsockname()[1]}"
+        with pytest.raises(FAILURES) as waited:
+            get(url, client=HttpClient(timeout_s=0.05))
+    with pytest.raises(FAILURES) as refused:
+        get(url)
+    assert [reason_of(waited.value), reason_of(refused.value)] == ["timed out", "Connection refused"]
+
+
+def test_file_is_read_up_to_the_limit(tmp_path):
+    (file := tmp_path / "a b").write_bytes(b"hello")
+    assert get(file.as_uri(), 5) == (200, b"hello")
+    with pytest.raises(ResponseTooLarge):
+        get(file.as_uri(), 4)
+
+
+def test_certificate_of_the_server_is_checked():
+    authority = trustme.CA()
+    own, trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    authority.issue_cert("127.0.0.1").configure_cert(own)
+    authority.configure_trust(trusting)
+    with serving(answer(b"[1]"), tls=own) as server:
+        with pytest.raises(ClientError, match=r"does not answer: \[SSL: CERTIFICATE_VERIFY_FAILED"):
+            RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects")
+        assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=trusting).get("/subjects") == [1]
+
+
+@pytest.mark.parametrize("status", [301, 302, 303])
+def test_redirect_is_followed_without_headers_and_body(status):
+    with serving(answer(b"there")) as other, serving(redirect(other.url, status)) as server:
+        with FOLLOWING.request("POST", server.url, headers={"Authorization": "secret"}, body=b"secret") as response:
+            assert response.read(5) == b"there"
+        assert (server.requests[0].headers["Authorization"], server.requests[0].body) == ("secret", b"secret")
+        assert (other.requests[0].headers["Authorization"], other.requests[0].body) == (None, b"")
+
+
+def test_redirects_end_at_the_limit_and_never_lead_to_a_file(tmp_path):
+    (file := tmp_path / "secret").write_bytes(b"secret")
+    with serving(*[redirect(f"/{number}") for number in range(REDIRECTS_MAX + 1)], redirect(file.as_uri())) as server:
+        assert get(server.url, client=FOLLOWING) == (302, b"")
+        assert len(server.requests) == REDIRECTS_MAX + 1
+        assert get(server.url, client=FOLLOWING) == (302, b"{}")
+
+
+@pytest.mark.parametrize("status", [301, 302, 303, 307, 308])
+def test_registry_and_identity_provider_cannot_redirect(status):
+    with serving() as other, serving(*[redirect(other.url, status)] * 2) as server:
+        with pytest.raises(RegistryRefused, match=f"status {status}"):
+            RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None, login="alice:secret").get("/subjects")
+        with pytest.raises(LoginFailed, match=r"there is no token from 127\.0\.0\.1: Moved"):
+            TokenSource(server.url, LOGIN).token()
+        assert not other.requests
+
+
+def test_registry_gets_the_login_and_the_path_of_its_address():
+    with serving(answer()) as server:
+        url = server.url.replace("//", "//alice:a%40b@") + "/registry/"
+        RegistryClient(url, timeout_s=TIMEOUT_S, tls=None).ask("POST", "/subjects/a%2Fb?deleted=true", [1])
+    [request] = server.requests
+    assert (request.path, request.body) == ("/registry/subjects/a%2Fb?deleted=true", b"[1]")
+    assert request.headers["Authorization"] == "Basic YWxpY2U6YUBi"
+    assert request.headers["Host"] == f"127.0.0.1:{server.server_port}"
+
+
+def test_identity_provider_is_asked_through_the_proxy_unless_it_is_excluded(monkeypatch):
+    with serving(answer(b'{"access_token": "a"}')) as proxy, serving(answer(b'{"access_token": "b"}')) as server:
+        monkeypatch.setenv("http_proxy", proxy.url)
+        assert TokenSource(f"{server.url}/token", LOGIN).token() == "a"
+        monkeypatch.setenv("no_proxy", "127.0.0.1")
+        assert TokenSource(f"{server.url}/token", LOGIN).token() == "b"
+    [request] = proxy.requests
+    assert (request.path, request.headers["Host"]) == (f"{server.url}/token", f"127.0.0.1:{server.server_port}")
+    assert request.headers["Content-Type"] == "application/x-www-form-urlencoded"
+    assert request.headers["User-Agent"]
+
+
+def test_proxy_for_https_sees_no_login(monkeypatch):
+    with serving(answer(status="403 Forbidden")) as proxy, serving() as server:
+        monkeypatch.setenv("https_proxy", proxy.url)
+        with pytest.raises(LoginFailed, match="403 Forbidden"):
+            TokenSource(server.url.replace("http", "https"), LOGIN).token()
+    [request] = proxy.requests
+    assert (request.command, request.path) == ("CONNECT", f"127.0.0.1:{server.server_port}")
+    assert "Authorization" not in request.headers
+
+
+def test_registry_and_control_port_are_asked_without_the_proxy(monkeypatch):
+    with serving() as proxy, serving(answer(b"[1]"), answer(b"[2]")) as server:
+        monkeypatch.setenv("http_proxy", proxy.url)
+        assert RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).get("/subjects") == [1]
+        assert call_node(server.url, "POST", "/faults", {}) == [2]
+        assert not proxy.requests
+
+
+@pytest.mark.slow
+def test_health_command_imports_no_http_library():
+    code = (
+        "import sys; from millstream.broker.tools.cli.health import check; "
+        "print(check('127.0.0.1', int(sys.argv[1])), *{'h11', 'http.client', 'ssl'} & set(sys.modules))"
+    )
+    with serving(answer()) as server:
+        assert subprocess.check_output([sys.executable, "-c", code, str(server.server_port)], text=True) == "0\n"
