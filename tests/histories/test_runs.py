@@ -1,4 +1,4 @@
-"""Short runs of the history checker. `scripts/check_histories.py` runs longer ones, with any seed."""
+"""Short runs of the history checker. `scripts/soak histories` runs longer ones, with any seed."""
 
 from __future__ import annotations
 

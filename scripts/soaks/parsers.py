@@ -1,6 +1,6 @@
 """Feeds damaged batches and produce requests to the compiled parsers, with AddressSanitizer and UBSan.
 
-.venv/bin/python scripts/fuzz_parsers.py --minutes 60
+    scripts/soak parsers --minutes 60
 
 Needs Linux and gcc. It compiles the parsers in a temporary directory. Every input is also given to their sources, and
 both must return the same. An input that causes a new combination of errors is kept, and is damaged further.
@@ -22,7 +22,8 @@ import time
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
+# The process with the sanitizers has only its build in PYTHONPATH.
 sys.path.insert(0, str(ROOT / "tests"))
 
 from support.parsers import Parsers, installed_parsers, source_parsers  # noqa: E402

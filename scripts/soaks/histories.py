@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """Lets librdkafka, Java and franz-go work against real nodes with faults, and checks what they have seen.
 
-    scripts/check_histories.py --minutes 10                         run new seeds for 10 minutes
-    scripts/check_histories.py --first-seed 7 --seeds 1             repeat the choices of a seed
-    scripts/check_histories.py --shape 3x1 --features appends,kills choose instead of the seed
-    scripts/check_histories.py --command old/.venv/bin/millstream   check another version
-    scripts/check_histories.py --kafka 4.4.0                        check Apache Kafka
+    scripts/soak histories --minutes 10                         run new seeds for 10 minutes
+    scripts/soak histories --first-seed 7 --seeds 1             repeat the choices of a seed
+    scripts/soak histories --shape 3x1 --features appends,kills choose instead of the seed
+    scripts/soak histories --command old/.venv/bin/millstream   check another version
+    scripts/soak histories --kafka 4.4.0                        check Apache Kafka
 
 Prints a line for each seed: seed, features, seconds, operations, result. The exit code is 1 if there was an anomaly.
 The directory of such a seed is kept, with its history and the logs and data of the nodes. tests/histories/README.md
@@ -30,15 +29,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-
-PROJECT = Path(__file__).resolve().parents[1]
-sys.path[:0] = [str(PROJECT), str(PROJECT / "tests")]
-
-from histories.clients import COMMANDS, ClientProgram  # noqa: E402
-from histories.cluster import PROCESSES_MAX, Broker, Shape  # noqa: E402
-from histories.history import Outcome  # noqa: E402
-from histories.plan import Plan, all_features, plan_of  # noqa: E402
-from histories.runner import Options, run_plan  # noqa: E402
+from histories.clients import COMMANDS, ClientProgram
+from histories.cluster import PROCESSES_MAX, Broker, Shape
+from histories.history import Outcome
+from histories.plan import Plan, all_features, plan_of
+from histories.runner import Options, run_plan
 
 
 async def main(arguments: argparse.Namespace) -> int:
