@@ -33,7 +33,7 @@ from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues, Destination, NotWritten
-from millstream.broker.share_partitions.log_reader import require_intact
+from millstream.broker.share_partitions.log_reader import UNPACKED_BYTES_MAX, require_intact
 from millstream.broker.share_partitions.record_locks import DeadRecords, Reason, dead_records
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
@@ -55,8 +55,6 @@ LETTERS_AT_ONCE = 500
 RETRY_MS_MIN, RETRY_MS_MAX = 1_000, 30_000
 # With errors.deadletterqueue.drop.on.error.enable, records are lost after so many attempts, as in Kafka.
 ATTEMPTS_MAX = 5
-# Batches of producers unpack to less. See handlers/produce.
-UNPACKED_BYTES_MAX = 256 * 1024 * 1024
 # Offset and length of a record take more bytes in a batch with others.
 RECORD_MARGIN_BYTES = 8
 HEADER_PREFIX = "__dlq.errors."

@@ -149,9 +149,9 @@ class DeletionWatch:
 
         It cannot in a mirrored topic, whose jobs run in another cluster, or if object storage may have jobs before a
         gap."""
-        copies = self._publisher.image.remote_logs.get((partition.topic_id, partition.index))
-        first_copied = None if copies is None else copies.start_offset
-        return not partition.mirror and (first_copied is None or first_copied >= partition.log_start_offset)
+        remote_log = self._publisher.image.remote_logs.get((partition.topic_id, partition.index))
+        remote_start = None if remote_log is None else remote_log.start_offset
+        return not partition.mirror and (remote_start is None or remote_start >= partition.log_start_offset)
 
     def _checked(self, group_id: str, check: asyncio.Task[None]) -> None:
         del self._checks[group_id]

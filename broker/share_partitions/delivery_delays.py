@@ -100,8 +100,7 @@ class DeliveryDelays:
                 task.cancel()
         if self._timer is not None:
             self._timer.cancel()
-        if self._log.copies is not None:
-            self._log.copies.close()
+        self._log.close()
 
     def end(self) -> None:
         """Free all delayed jobs, because the group does not delay jobs any more."""

@@ -19,6 +19,7 @@ from contextlib import suppress
 from decimal import Decimal
 from typing import NamedTuple
 
+from millstream.broker.share_partitions.log_reader import UNPACKED_BYTES_MAX
 from millstream.broker.times import iso_milliseconds, looks_like_seconds
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.primitives import Buffer
@@ -36,8 +37,6 @@ _TIME_WITH_ZONE = re.compile(r".+[Tt_ ].+(?:[Zz]|[-+]\d\d(?::?\d\d)?)", re.ASCII
 # The due time of records whose header cannot be read.
 UNREADABLE = -1
 SPRINGS_BYTES_MAX = 8
-# Batches of producers unpack to less. See handlers/produce.
-UNPACKED_BYTES_MAX = 256 * 1024 * 1024
 
 
 class Delayed(NamedTuple):

@@ -8,8 +8,7 @@ from typing import NamedTuple
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.partition import Partition
-from millstream.broker.share_partitions.due_times import UNPACKED_BYTES_MAX
-from millstream.broker.share_partitions.log_reader import READ_BYTES, isolation_of, require_intact
+from millstream.broker.share_partitions.log_reader import READ_BYTES, UNPACKED_BYTES_MAX, isolation_of, require_intact
 from millstream.broker.share_partitions.record_ranges import Span, record_count, without
 from millstream.protocol.records import iterate_batches, read_outlines, read_record_block
 

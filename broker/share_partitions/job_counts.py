@@ -184,8 +184,7 @@ class _DueTimes:
         self._delayed: list[Delayed] = []
 
     def close(self) -> None:
-        if self._log.copies is not None:
-            self._log.copies.close()
+        self._log.close()
 
     async def within(self, wanted: Sequence[Span], now_ms: int) -> _Known:
         """Forgets the other offsets, and the jobs that are due."""
@@ -212,7 +211,7 @@ class _DueTimes:
         self._arrived.clear()
         data, aborted = self._log.read(offset, config, max_bytes=READ_BYTES, at_least_one_batch=True)
         if not data:
-            if self._log.copies is not None and self._log.copies.covers(offset):
+            if self._log.remote is not None and self._log.remote.covers(offset):
                 await self._arrived.wait()
                 return offset - 1
             self._read += missing  # Compaction has removed them.

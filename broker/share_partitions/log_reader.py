@@ -30,6 +30,8 @@ from millstream.protocol.records import (
 
 # The size of one read. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
+# Batches of producers unpack to less. See handlers/produce.
+UNPACKED_BYTES_MAX = 256 * 1024 * 1024
 # The timestamp of records that a producer wrote without one. It also stands for no limit.
 NO_TIMESTAMP = -1
 EARLIEST, LATEST = "earliest", "latest"
@@ -53,9 +55,9 @@ class LogReader:
         loop: asyncio.AbstractEventLoop,
     ) -> None:
         self._partition = partition
-        self.copies = None
+        self.remote = None
         if remote_records is not None:
-            self.copies = CopiedRecords(remote_records, partition, on_read=on_read, loop=loop)
+            self.remote = RemoteReads(remote_records, partition, on_read=on_read, loop=loop)
 
     def read(
         self,
@@ -70,11 +72,11 @@ class LogReader:
 
         The caller must use only the batches of the first `records_max` offsets. The others are not verified."""
         isolation, max_bytes = isolation_of(config), min(max_bytes, READ_BYTES)
-        if self.copies is not None and self.copies.covers(offset):
-            copied = self.copies.take(offset, isolation)
-            if copied is None or (len(copied.records) > max_bytes and not at_least_one_batch):
+        if self.remote is not None and self.remote.covers(offset):
+            batches = self.remote.take(offset, isolation)
+            if batches is None or (len(batches.records) > max_bytes and not at_least_one_batch):
                 return b"", ()
-            return copied.records, copied.aborted
+            return batches.records, batches.aborted
         read = self._partition.read(
             offset, max_bytes=max_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
         ).records
@@ -94,12 +96,16 @@ class LogReader:
         found = partition.log.offset_for_timestamp(now_ms - duration_ms(reset), max_offset=end_offset)
         return end_offset if found is None else found.offset
 
-    def search_copies(self, config: GroupConfig, now_ms: int) -> asyncio.Future[TimestampOffset | None] | None:
+    def search_remote(self, config: GroupConfig, now_ms: int) -> asyncio.Future[TimestampOffset | None] | None:
         """Like `first_offset`, in the remote segments. None if no search is necessary."""
         reset = config.share_auto_offset_reset
-        if self.copies is None or reset in (EARLIEST, LATEST):
+        if self.remote is None or reset in (EARLIEST, LATEST):
             return None
-        return self.copies.search(now_ms - duration_ms(reset))
+        return self.remote.search(now_ms - duration_ms(reset))
+
+    def close(self) -> None:
+        if self.remote is not None:
+            self.remote.close()
 
 
 def require_intact(log: PartitionLog, records: bytes | memoryview, offset: int, records_max: int) -> None:
@@ -138,7 +144,7 @@ def duration_ms(reset: str) -> int:
     return round(sum(float(number) * seconds for number, seconds in parts if number) * 1000)
 
 
-class CopiedRecords:
+class RemoteReads:
     """Reads remote segments in the background.
 
     A share fetch takes what is on the disk at once, and cannot wait for object storage.

@@ -20,7 +20,7 @@ from millstream.broker.share_partitions.deletion_watch import DeletionWatch
 from millstream.broker.share_partitions.fetch import FetchCall, FetchSender, refused_later
 from millstream.broker.share_partitions.sessions import (
     FINAL_EPOCH,
-    FIRST_EPOCH,
+    INITIAL_EPOCH,
     RENEW_MIN_VERSION,
     Batches,
     Outcome,
@@ -161,7 +161,7 @@ class SharePartitionManager:
             raise KafkaError(ErrorCode.INVALID_REQUEST, message)
         named, acknowledgements = await self._slices.run(_named_partitions(request))
         sessions, epoch = self._members.sessions, request.share_session_epoch
-        if epoch != FIRST_EPOCH:
+        if epoch != INITIAL_EPOCH:
             forgotten = [(topic.topic_id, each) for topic in request.forgotten_topics_data for each in topic.partitions]
             session = sessions.resume(group_id, member_id, epoch, named, forgotten)
         elif acknowledgements:

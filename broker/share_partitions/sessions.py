@@ -34,7 +34,7 @@ Outcome: TypeAlias = KafkaError | None
 Batches: TypeAlias = Sequence[share_fetch.AcknowledgementBatch | share_fetch.AcknowledgementBatch]
 # The first version of both APIs in which members may renew locks.
 RENEW_MIN_VERSION = 2
-FIRST_EPOCH = 0
+INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 EPOCH_MAX = 2**31 - 1
 # Limit for all sessions together. Clients can also name partitions that do not exist.
@@ -114,7 +114,7 @@ class ShareSessions:
 
         Raises SHARE_SESSION_NOT_FOUND or INVALID_SHARE_SESSION_EPOCH. If the session gets too many partitions, it ends
         with SHARE_SESSION_LIMIT_REACHED."""
-        if epoch == FIRST_EPOCH:
+        if epoch == INITIAL_EPOCH:
             raise KafkaError(ErrorCode.INVALID_SHARE_SESSION_EPOCH, "only ShareFetch begins a session")
         session = self._sessions.get((group_id, member_id))
         if session is None:

@@ -151,7 +151,7 @@ class SharePartition:
 
     # --- loading and closing -----------------------------------------------------------------------------------
 
-    def search_copies(
+    def search_remote(
         self, stored: ReadShareGroupStateResponsePartitionResult
     ) -> asyncio.Future[TimestampOffset | None] | None:
         """Search the remote segments for the start of a new group, which may be there with
@@ -160,10 +160,10 @@ class SharePartition:
         Returns None if no search is necessary."""
         if stored.error_code or stored.start_offset != NO_START_OFFSET:
             return None
-        return self._log.search_copies(self._config(), self._clock.now_ms())
+        return self._log.search_remote(self._config(), self._clock.now_ms())
 
     def load(
-        self, stored: ReadShareGroupStateResponsePartitionResult, first_copied: TimestampOffset | None = None
+        self, stored: ReadShareGroupStateResponsePartitionResult, first_remote: TimestampOffset | None = None
     ) -> None:
         """Begin with the state that the coordinator has stored.
 
@@ -180,7 +180,7 @@ class SharePartition:
         if start_offset == NO_START_OFFSET:
             try:
                 first_offset = self._log.first_offset(self._config(), self._clock.now_ms())
-                self._locks = RecordLocks(first_offset if first_copied is None else first_copied.offset)
+                self._locks = RecordLocks(first_offset if first_remote is None else first_remote.offset)
             except StorageError as error:
                 logger.error("cannot look up where %s begins in %s: %s", self.identity.group_id, self.partition, error)
                 self.close(ErrorCode.KAFKA_STORAGE_ERROR)
@@ -195,7 +195,7 @@ class SharePartition:
     def load_after(
         self, search: asyncio.Future[TimestampOffset | None], stored: ReadShareGroupStateResponsePartitionResult
     ) -> None:
-        """Called when `search_copies` has ended."""
+        """Called when `search_remote` has ended."""
         error = search.exception()
         if error is None:
             self.load(stored, search.result())
@@ -219,8 +219,7 @@ class SharePartition:
             self.loaded.set_result(None)
         if self._unlocking is not None:
             self._unlocking.cancel()
-        if self._log.copies is not None:
-            self._log.copies.close()
+        self._log.close()
         if self._delays is not None:
             self._delays.close()
         self._dead_letters.close()
