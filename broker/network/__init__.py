@@ -5,13 +5,14 @@ This package knows nothing of partitions, groups or files. It passes requests to
 
 from millstream.broker.network.client_quotas import NODE_SOFTWARE, ClientQuotas
 from millstream.broker.network.connection import Connection
-from millstream.broker.network.dispatch import Api, BeginFast, Dispatcher, error_response
+from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.listener import Listener, ListenerLimits, OpenConnections
 from millstream.broker.network.login_rules import LoginRules, NodeUsers
 from millstream.broker.network.peer import Address, PeerConnection, PeerConnector
 from millstream.broker.network.peer_link import PeerUnreachable, PeerVersions
 from millstream.broker.network.pending_response import Encoder, PendingResponse
+from millstream.broker.network.served_apis import Api, BeginFast, error_response
 from millstream.broker.network.tls import TlsRules
 
 __all__ = [

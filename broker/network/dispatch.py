@@ -1,7 +1,7 @@
-"""Decodes requests, calls their handlers, and encodes the responses.
+"""Chooses the handler and the codecs of each request, and decodes it. handler_calls.py then calls the handler.
 
-The dispatcher checks API keys and versions, and turns exceptions of handlers into error responses. Its encoders
-replace the error codes that the version of a request does not have (`protocol/error_versions.py`).
+The dispatcher checks API keys and versions. Its encoders replace the error codes that the version of a request does not
+have (`protocol/error_versions.py`).
 """
 
 from __future__ import annotations
@@ -9,71 +9,35 @@ from __future__ import annotations
 import asyncio
 import logging
 import struct
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
-from types import GeneratorType, coroutine
 from typing import Any, TypeVar
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Measure, Slices, Steps, single_step
+from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, single_step
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.flow_control import RequestBytes
+from millstream.broker.network.handler_calls import HandlerCalls
 from millstream.broker.network.limited_warnings import LimitedWarnings
-from millstream.broker.network.pending_response import Encoder, PendingResponse, ResponseConnection
+from millstream.broker.network.pending_response import PendingResponse, ResponseConnection
+from millstream.broker.network.served_apis import Api, BeginFast, Route, unsupported_version_response
 from millstream.broker.platform.clock import Clock
-from millstream.broker.request import CloseConnection, Deferred, RequestContext, Session
-from millstream.protocol import Message, decoder, response_encoder, sliced_decoder, sliced_response_encoder
-from millstream.protocol.api_keys import ApiKey, PrivateApiKey
-from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
+from millstream.broker.request import RequestContext, Session
+from millstream.protocol import decoder, response_encoder, sliced_decoder
+from millstream.protocol.api_keys import ApiKey
+from millstream.protocol.errors import ProtocolError
 from millstream.protocol.headers import RequestHeader, decode_request_header, response_header_is_flexible
-from millstream.protocol.messages import REQUESTS, RESPONSES
-from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
 
 T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
 
-# The fast path of an API, see `Api.begin_fast`. Arguments: services, connection, response encoder, correlation id,
-# version, received data, start of the message in the data, end of the frame in the data.
-BeginFast = Callable[[Any, Connection, Encoder, int, int, bytes, int, int], PendingResponse | None]
-
 # API key and version as one number, and the correlation id. Every frame has them.
 _unpack_header_start = struct.Struct(">ii").unpack_from
 _PRODUCE = ApiKey.PRODUCE.to_bytes(2)
-
-
-@dataclass(frozen=True, slots=True)
-class Api:
-    """An API that is served, with its versions and its handler.
-
-    `handle(services, context, request)` returns one of:
-    - the response,
-    - a `Deferred`,
-    - a coroutine that returns the response or a `Deferred`,
-    - a generator that returns the response and yields between steps. Handlers whose work grows with the size of the
-      request use this, so that other clients are served meanwhile (broker/event_loop/slices.py).
-    """
-
-    key: ApiKey | PrivateApiKey
-    min_version: int
-    max_version: int
-    handle: Callable[[Any, RequestContext, Any], Any]
-    # Fast path: handles a request without decoding it into objects. Returns None if `handle` must be used instead.
-    begin_fast: BeginFast | None = None
-    # Returns the class of the pending responses of a version, for requests that `handle` serves.
-    pending_response: Callable[[int], type[PendingResponse]] = lambda version: PendingResponse
-
-    @property
-    def request(self) -> type[Message]:
-        """The class of the requests. Its module is imported at the first use."""
-        return REQUESTS[self.key]
-
-    @property
-    def response(self) -> type[Message]:
-        return RESPONSES[self.key]
 
 
 @dataclass(slots=True)
@@ -82,19 +46,7 @@ class _FastRoute:
     api: Api
     version: int
     # Set at the first request, because compiling the codecs of all versions would delay the start.
-    route: _Route | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class _Route:
-    """The handler and codecs of one API version."""
-
-    api: Api
-    response: type[Message]
-    decode: Callable[[memoryview, int], tuple[Any, int]]
-    encode: Encoder
-    flexible_header: bool
-    pending_response: type[PendingResponse]
+    route: Route | None = None
 
 
 class Dispatcher:
@@ -124,17 +76,15 @@ class Dispatcher:
         self._has_fast_paths = True
         self._serves_postponed = False
         self._services = services
-        self._loop = loop
         self._end_of_iteration = end_of_iteration
         self._slices = slices
         self.request_bytes = RequestBytes()
         self.closing_warnings = LimitedWarnings(logger, clock)
-        self._routes: dict[tuple[int, int], _Route] = {}
+        self._routes: dict[tuple[int, int], Route] = {}
         # The fast paths, by the first four bytes of a frame: API key and version.
         self._fast_routes: dict[int, _FastRoute] = {}
         self._to_flush: list[Connection] = []
-        # asyncio keeps only weak references to tasks.
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._calls = HandlerCalls(services, loop, slices, logger)
         self.replace_apis(apis)
 
     def replace_apis(self, apis: Mapping[int, Api]) -> None:
@@ -240,10 +190,10 @@ class Dispatcher:
         )
         connection.add_pending(pending)
         if decoding is None:
-            self._handle(pending, route, context, request)
+            self._calls.handle(pending, route, context, request)
         else:
             connection.cancel_on_disconnect(decoding)
-            self._begin_task(self._handle_decoded(pending, route, context, decoding))
+            self._calls.begin_task(self._handle_decoded(pending, route, context, decoding))
 
     def _try_fast_path(
         self, connection: Connection, fast: _FastRoute, correlation_id: int, data: bytes, start: int, end: int
@@ -270,7 +220,7 @@ class Dispatcher:
                 fast.begin(self._services, connection, route.encode, correlation_id, fast.version, data, position, end)
                 is not None
             )
-        except Exception:  # as in `_handle`, but here the request may or may not have a pending response already
+        except Exception:  # as in `HandlerCalls`, but the request may have a pending response or none
             logger.exception("%s v%d from %s failed", fast.api.key.name, fast.version, connection.session.client_host)
             connection.close_with_warning("its request failed with an internal error; the log has the details")
             return True
@@ -278,7 +228,7 @@ class Dispatcher:
     async def _handle_decoded(
         self,
         pending: PendingResponse,
-        route: _Route,
+        route: Route,
         context: RequestContext,
         decoding: asyncio.Future[tuple[Any, int]],
     ) -> None:
@@ -287,109 +237,13 @@ class Dispatcher:
         except ProtocolError as error:
             self._close_malformed(pending.connection, context, error)
             return
-        self._handle(pending, route, context, request)
+        self._calls.handle(pending, route, context, request)
 
-    def _handle(self, pending: PendingResponse, route: _Route, context: RequestContext, request: object) -> None:
-        try:
-            result = route.api.handle(self._services, context, request)
-            if isinstance(result, Deferred):
-                pending.deferred = result
-                result.deliver_to(pending.respond)
-            elif isinstance(result, GeneratorType):
-                self._answer_in_slices(pending, route, context, _answer_after(result, pending, route, context))
-            elif isinstance(result, Coroutine):
-                answering = self._answer_awaited(result, pending, route, context)
-                self._begin_task(self._finish(pending, route, context, answering))
-            elif pending.request_bytes > DECODED_AT_ONCE_BYTES_MAX:
-                self._answer_in_slices(pending, route, context, _answer(result, pending, route, context))
-            else:
-                pending.respond(result)
-        except Exception as error:  # noqa: BLE001 - a bug in one handler must not affect other requests
-            self._fail(pending, route, context, error)
-
-    def _answer_in_slices(
-        self, pending: PendingResponse, route: _Route, context: RequestContext, steps: Steps[None]
-    ) -> None:
-        work = self._in_slices(pending, steps)
-        if work.done():
-            work.result()
-        else:
-            self._begin_task(self._finish(pending, route, context, work))
-
-    async def _finish(
-        self, pending: PendingResponse, route: _Route, context: RequestContext, answering: Awaitable[None]
-    ) -> None:
-        try:
-            await answering
-        except Exception as error:  # noqa: BLE001 - as above
-            self._fail(pending, route, context, error)
-
-    async def _answer_awaited(
-        self, result: Coroutine[Any, Any, object], pending: PendingResponse, route: _Route, context: RequestContext
-    ) -> None:
-        response = await result
-        if isinstance(response, Deferred):
-            pending.deferred = response
-            response.deliver_to(partial(self._answer_deferred, pending, route, context))
-            pending.connection.start_waiting_requests()
-            return
-        await self._in_slices(pending, _answer(response, pending, route, context))
-
-    def _answer_deferred(
-        self, pending: PendingResponse, route: _Route, context: RequestContext, response: object
-    ) -> None:
-        """Send the response of a request that a coroutine began to serve. Such a response may be long."""
-        if response is None or isinstance(response, CloseConnection):
-            pending.respond(response)
-        else:
-            self._answer_in_slices(pending, route, context, _answer(response, pending, route, context))
-
-    def _in_slices(self, pending: PendingResponse, steps: Steps[T]) -> asyncio.Future[T]:
-        work = self._slices.start(steps)
-        if not work.done():
-            pending.connection.cancel_on_disconnect(work)
-        return work
-
-    def _begin_task(self, work: Coroutine[Any, Any, None]) -> None:
-        measure = self._slices.measure
-        task = self._loop.create_task(work if measure is None else _measured(work, measure))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    def _fail(self, pending: PendingResponse, route: _Route, context: RequestContext, error: Exception) -> None:
-        """Answer a request whose handler raised `error`.
-
-        CloseConnection closes the connection. A KafkaError is an error of the whole request. For any other exception
-        the answer is UNKNOWN_SERVER_ERROR."""
-        if isinstance(error, CloseConnection):
-            pending.connection.close_with_warning(str(error))
-            return
-        if isinstance(error, KafkaError) and pending.frame is None:
-            refusal = error_response(route.response, error.code, error.message)
-            if refusal is not None:
-                pending.respond(refusal)
-                return
-        logger.error(
-            "%s v%d from client %r at %s failed",
-            route.api.key.name,
-            context.api_version,
-            context.session.client_id,
-            context.session.client_host,
-            exc_info=error,
-        )
-        response = error_response(route.response, ErrorCode.UNKNOWN_SERVER_ERROR)
-        if response is None or pending.frame is not None:
-            pending.connection.close_with_warning(
-                "its request failed with an internal error, which this API's response cannot report"
-            )
-        else:
-            pending.respond(response)
-
-    def _route(self, key: int, version: int) -> _Route | None:
+    def _route(self, key: int, version: int) -> Route | None:
         if not self.serves(key, version):
             return None
         api = self._apis[key]
-        route = self._routes[key, version] = _Route(
+        route = self._routes[key, version] = Route(
             api,
             api.response,
             decoder(api.request, version),
@@ -452,27 +306,6 @@ class Dispatcher:
             connection.flush()
 
 
-async def _measured(work: Coroutine[Any, Any, None], measure: Measure) -> None:
-    await _measured_steps(work, measure)
-
-
-@coroutine
-def _measured_steps(work: Coroutine[Any, Any, None], measure: Measure) -> Generator[Any, Any, None]:
-    """Run a coroutine, and measure it from each `await` to the next."""
-    step = partial(work.send, None)
-    while True:
-        try:
-            awaited = measure(step)
-        except StopIteration:
-            return
-        try:
-            yield awaited
-        except BaseException as error:  # noqa: BLE001 - it belongs to the coroutine
-            step = partial(work.throw, error)
-        else:
-            step = partial(work.send, None)
-
-
 def _read_client_id(connection: Connection, data: bytes, start: int, end: int) -> int:
     """Store the client id of a request for the next ones. Returns the position after it, or `end` if it is invalid."""
     try:
@@ -489,33 +322,3 @@ def _update_client_id(connection: Connection, header: RequestHeader) -> None:
     client_id = header.client_id or ""
     if client_id != connection.session.client_id:
         connection.set_client_id(client_id)
-
-
-def _answer_after(
-    steps: Steps[object], pending: PendingResponse, route: _Route, context: RequestContext
-) -> Steps[None]:
-    response = yield from steps
-    yield from _answer(response, pending, route, context)
-
-
-def _answer(response: object, pending: PendingResponse, route: _Route, context: RequestContext) -> Steps[None]:
-    return pending.respond_in_slices(response, sliced_response_encoder(route.response, context.api_version))
-
-
-def error_response(response: type, code: ErrorCode, message: str = "") -> object | None:
-    """A response with only an error. None if it has no field for an error of the whole request."""
-    answer: Any = response()
-    if not hasattr(answer, "error_code"):
-        return None
-    answer.error_code = code
-    if message and hasattr(answer, "error_message"):
-        answer.error_message = message
-    refusal: object = answer
-    return refusal
-
-
-def unsupported_version_response(api: Api) -> object | None:
-    if api.key is not ApiKey.API_VERSIONS:
-        return error_response(api.response, ErrorCode.UNSUPPORTED_VERSION)
-    served = ApiVersion(api_key=api.key, min_version=api.min_version, max_version=api.max_version)
-    return ApiVersionsResponse(error_code=ErrorCode.UNSUPPORTED_VERSION, api_keys=[served])

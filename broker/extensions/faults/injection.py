@@ -17,8 +17,7 @@ from typing import Any
 
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.extensions.faults.rules import FaultAction, FaultRule, FaultRules
-from millstream.broker.network import Api
-from millstream.broker.network.dispatch import BeginFast
+from millstream.broker.network import Api, BeginFast
 from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, RequestContext
 from millstream.broker.services.calls import call
 from millstream.protocol import decode
