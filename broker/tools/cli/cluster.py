@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -16,6 +16,9 @@ from millstream.broker.tools.cli.options import Json, NodeId, parse_settings
 from millstream.broker.tools.cli.output import counted, say, show, show_json, show_rows
 from millstream.protocol import ApiKey
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
+
+if TYPE_CHECKING:
+    from millstream.broker.tools.cli.local_cluster import LocalCluster
 
 app = typer.Typer(
     cls=KafkaGroup,
@@ -207,27 +210,9 @@ def start(
     try:
         cluster.start(cluster.node_ids)
         if as_json:
-            client_settings = (
-                {} if cluster.security is None else {"command_config": str(cluster.security.client_settings)}
-            )
-            if cluster.schema_registry:
-                client_settings["schema_registry"] = cluster.schema_registry
-            if cluster.consoles:
-                client_settings["console"] = cluster.consoles[0]
-            show_json({"bootstrap": cluster.bootstrap, "nodes": cluster.node_ids, **client_settings})
+            show_json(_ready_as_json(cluster))
         else:
-            ready = "One node is" if nodes == 1 else f"{nodes} nodes are"
-            print(f"{ready} ready.\n  bootstrap   {cluster.bootstrap}\n  data        {data.resolve()}")
-            if cluster.consoles:
-                login = "" if cluster.security is None else "  (log in with the user and password below)"
-                print(f"  console     {'  '.join(cluster.consoles)}{login}")
-            if cluster.schema_registry:
-                print(f"  schemas     {cluster.schema_registry}")
-            if sys.stdin.isatty():
-                print(f"  commands    {HELP}")
-            if cluster.security is not None:
-                path = cluster.security.client_settings
-                print(f"  clients     need these settings ({path}):\n\n{path.read_text()}")
+            _print_ready(cluster, data, HELP)
         sys.stdout.flush()
         console.run(wake)
     finally:
@@ -235,6 +220,35 @@ def start(
         say("Stopping all nodes ...")
         cluster.stop(cluster.node_ids)
         cluster.close()
+
+
+def _ready_as_json(cluster: LocalCluster) -> dict[str, object]:
+    """What a program needs to use the cluster."""
+    ready: dict[str, object] = {"bootstrap": cluster.bootstrap, "nodes": cluster.node_ids}
+    if cluster.security is not None:
+        ready["command_config"] = str(cluster.security.client_settings)
+    if cluster.schema_registry:
+        ready["schema_registry"] = cluster.schema_registry
+    if cluster.consoles:
+        ready["console"] = cluster.consoles[0]
+    return ready
+
+
+def _print_ready(cluster: LocalCluster, data: Path, commands: str) -> None:
+    """Print what a person needs to use the cluster."""
+    count = len(cluster.node_ids)
+    ready = "One node is" if count == 1 else f"{count} nodes are"
+    print(f"{ready} ready.\n  bootstrap   {cluster.bootstrap}\n  data        {data.resolve()}")
+    if cluster.consoles:
+        login = "" if cluster.security is None else "  (log in with the user and password below)"
+        print(f"  console     {'  '.join(cluster.consoles)}{login}")
+    if cluster.schema_registry:
+        print(f"  schemas     {cluster.schema_registry}")
+    if sys.stdin.isatty():
+        print(f"  commands    {commands}")
+    if cluster.security is not None:
+        path = cluster.security.client_settings
+        print(f"  clients     need these settings ({path}):\n\n{path.read_text()}")
 
 
 @app.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
