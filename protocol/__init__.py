@@ -24,7 +24,7 @@ from millstream.protocol.encoding import (
     sliced_response_encoder,
 )
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
-from millstream.protocol.primitives import ZERO_UUID, TopicPartition
+from millstream.protocol.primitives import ZERO_UUID, TopicIdPartition, TopicPartition
 from millstream.protocol.schema import Message, Request, Response, Struct
 
 # None of the modules above imports a parser that can be compiled.
@@ -44,6 +44,7 @@ __all__ = [
     "Request",
     "Response",
     "Struct",
+    "TopicIdPartition",
     "TopicPartition",
     "decode",
     "decoder",

@@ -21,6 +21,8 @@ Buffer = bytes | bytearray | memoryview
 ZERO_UUID = bytes(16)
 # The name of a topic, and the index of one of its partitions.
 TopicPartition = tuple[str, int]
+# The id of a topic, and the index of one of its partitions. A topic that is created again has a new id.
+TopicIdPartition = tuple[bytes, int]
 STRING_SIZE_MAX = 0x7FFF
 """Kafka refuses longer strings, even if the length is a varint."""
 TAGGED_FIELDS_MAX = 10_000

@@ -10,12 +10,10 @@ import contextlib
 from collections.abc import Callable, Iterable
 
 from millstream.broker.metadata import ReplicaReports
+from millstream.protocol import TopicIdPartition
 
 # An unclean election waits that long for the reports of all active replicas.
 REPORTS_MAX_MS = 1000
-
-# Topic id and partition.
-ReplicaKey = tuple[bytes, int]
 
 
 class BrokerSessions:
@@ -72,7 +70,7 @@ class ReportedReplicas:
     def __init__(self) -> None:
         self.by_node: dict[int, ReplicaReports] = {}
         # By broker: when it first reported each replica in this leader epoch.
-        self._since_ms: dict[int, dict[tuple[ReplicaKey, int], int]] = {}
+        self._since_ms: dict[int, dict[tuple[TopicIdPartition, int], int]] = {}
         self._changed = asyncio.Event()
 
     def clear(self) -> None:
@@ -92,7 +90,7 @@ class ReportedReplicas:
             self._since_ms[node_id] = {place: before.get(place, now_ms) for place in places}
             self._changed.set()
 
-    def overdue(self, node_id: int, now_ms: int) -> set[ReplicaKey]:
+    def overdue(self, node_id: int, now_ms: int) -> set[TopicIdPartition]:
         """Replicas of this broker that it reported so early that other brokers should have reported theirs, too."""
         since_ms = self._since_ms.get(node_id, {})
         return {key for (key, _), first_ms in since_ms.items() if now_ms - first_ms >= REPORTS_MAX_MS}

@@ -26,7 +26,7 @@ from millstream.broker.controller.broker_registry import (
     lost_directory,
     registered,
 )
-from millstream.broker.controller.broker_sessions import ReplicaKey, ReportedReplicas
+from millstream.broker.controller.broker_sessions import ReportedReplicas
 from millstream.broker.controller.elect_leaders import all_partitions, decide_elections
 from millstream.broker.controller.isr_changes import decide_isr_changes
 from millstream.broker.controller.leadership import (
@@ -50,7 +50,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.metadata_log import LeadershipWatch, uuid_text
 from millstream.broker.platform.clock import Clock
-from millstream.protocol import TopicPartition
+from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import AlterPartitionRequest, AlterPartitionResponse
 
@@ -224,7 +224,7 @@ class BrokerManager:
             await self._until_reported(asked)
         return await self._proposals.commit_each(asked, decide)
 
-    def unreadable_partitions(self) -> Iterator[ReplicaKey]:
+    def unreadable_partitions(self) -> Iterator[TopicIdPartition]:
         """On the active controller: partitions without a leader that no active broker could open."""
         return unreadable_partitions(self._proposals.image, self._replicas.by_node)
 

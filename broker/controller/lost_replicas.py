@@ -27,7 +27,6 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence, S
 from msgspec.structs import replace
 
 from millstream.broker.config import BrokerConfig, topic_value
-from millstream.broker.controller.broker_sessions import ReplicaKey
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
     choose_leader,
@@ -57,6 +56,7 @@ from millstream.broker.metadata import (
     finalized,
     must_report_loss,
 )
+from millstream.protocol import TopicIdPartition
 
 MIN_ISR = "min.insync.replicas"
 # The latest reports of each broker.
@@ -115,7 +115,7 @@ def decide_found_replicas(
     reports: ReportsByNode,
     *,
     may_be_unclean: MayBeUnclean = lambda topic: False,
-    overdue: Collection[ReplicaKey] = (),
+    overdue: Collection[TopicIdPartition] = (),
 ) -> list[PartitionChangeRecord]:
     """Partitions that this active broker can lead, according to its latest reports and those of the others.
 
@@ -202,7 +202,7 @@ def elect_most_complete(
     return PartitionChangeRecord(topic_id, partition.partition, isr=[leader], leader=leader, is_unclean=True)
 
 
-def unreadable_partitions(image: MetadataImage, reports: ReportsByNode) -> Iterator[ReplicaKey]:
+def unreadable_partitions(image: MetadataImage, reports: ReportsByNode) -> Iterator[TopicIdPartition]:
     """Partitions without a leader that none of the active replicas could open."""
     reported = {key for of_node in reports.values() for key, report in of_node.items() if _is_offline(report)}
     for topic_id, index in sorted(reported):

@@ -21,6 +21,7 @@ from millstream.broker.fetching.sessions import EPOCH_MAX, INITIAL_EPOCH, NO_SES
 from millstream.broker.partition import Partition
 from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
 from millstream.broker.request import Deferred
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
     FetchableTopicResponse,
@@ -39,7 +40,6 @@ REQUESTS_APART_S_MAX = 2.0
 # How many event-loop iterations a response waits for more records, if each of them appends some.
 ITERATIONS_GATHERED_MAX = 3
 
-TargetKey = tuple[bytes, int]
 FindPartition = Callable[[bytes, int], Partition]
 
 
@@ -56,7 +56,7 @@ class ReplicaTarget:
 
     __slots__ = ("awaits_request", "has_stale_role", "key", "partition", "request", "sent_offsets", "session")
 
-    def __init__(self, session: ReplicaSession, key: TargetKey, partition: Partition) -> None:
+    def __init__(self, session: ReplicaSession, key: TopicIdPartition, partition: Partition) -> None:
         self.session = session
         self.key = key
         self.partition = partition
@@ -153,7 +153,7 @@ class ReplicaSession:
         self.follower = follower
         self.epoch = INITIAL_EPOCH
         self._loop = loop
-        self._targets: dict[TargetKey, ReplicaTarget] = {}
+        self._targets: dict[TopicIdPartition, ReplicaTarget] = {}
         # Partitions with new records, in the order in which they got them. Those that did not fit into a response come
         # first in the next one.
         self._with_records: dict[ReplicaTarget, None] = {}
@@ -191,7 +191,7 @@ class ReplicaSession:
             self._waiting.end_soon()
         return self._waiting
 
-    def _requested(self, key: TargetKey, request: FetchPartition, find: FindPartition) -> None:
+    def _requested(self, key: TopicIdPartition, request: FetchPartition, find: FindPartition) -> None:
         try:
             target = self._targets.get(key)
             partition = find(*key)
@@ -207,7 +207,7 @@ class ReplicaSession:
             return
         self._with_records[target] = None
 
-    def _forget(self, key: TargetKey) -> None:
+    def _forget(self, key: TopicIdPartition) -> None:
         target = self._targets.pop(key, None)
         if target is not None:
             target.partition.readers.remove_replica(target)

@@ -15,7 +15,8 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
 from millstream.broker.services import Services
 from millstream.broker.services.access import check, require
-from millstream.broker.transactions import V1, V2, Partition
+from millstream.broker.transactions import V1, V2
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import (
     AddPartitionsToTxnPartitionResult,
@@ -88,12 +89,12 @@ async def _handle_transaction(
 
 def _check(
     services: Services, context: RequestContext, transaction: AddPartitionsToTxnTransaction
-) -> Steps[tuple[Mapping[Partition, ErrorCode], bool]]:
+) -> Steps[tuple[Mapping[TopicPartition, ErrorCode], bool]]:
     """Check the permissions for the partitions, and that they exist.
 
     Returns the error that each partition gets if any cannot be added, and whether all can be added."""
     image = services.metadata.image
-    codes: dict[Partition, ErrorCode] = {}
+    codes: dict[TopicPartition, ErrorCode] = {}
     is_complete = True
     # Since v4, the sender is a broker that has checked the permissions of its client.
     is_from_client = context.api_version < BATCHED_MIN_VERSION
@@ -117,7 +118,7 @@ def _check(
 
 
 def _results(
-    topics: Sequence[AddPartitionsToTxnTopic], codes: Mapping[Partition, ErrorCode]
+    topics: Sequence[AddPartitionsToTxnTopic], codes: Mapping[TopicPartition, ErrorCode]
 ) -> Steps[list[AddPartitionsToTxnTopicResult]]:
     results = []
     for topic in topics:

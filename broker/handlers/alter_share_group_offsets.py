@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP, READ_TOPIC
 from millstream.broker.services import Services
 from millstream.broker.services.access import check, require
 from millstream.broker.services.share_groups import share_groups
 from millstream.broker.share_coordinator import NO_START_OFFSET
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.primitives import ZERO_UUID
@@ -39,10 +39,10 @@ async def handle(
 
 def _check_topics(
     services: Services, context: RequestContext, request: messages.AlterShareGroupOffsetsRequest
-) -> Steps[tuple[messages.AlterShareGroupOffsetsResponse, dict[Partition, int]]]:
+) -> Steps[tuple[messages.AlterShareGroupOffsetsResponse, dict[TopicIdPartition, int]]]:
     """The response with the errors of the request, and the start offsets that can be set."""
     response = messages.AlterShareGroupOffsetsResponse()
-    start_offsets: dict[Partition, int] = {}
+    start_offsets: dict[TopicIdPartition, int] = {}
     for topic in request.topics:
         code = check(services, context, READ_TOPIC, topic.topic_name)
         found = None if code else services.metadata.image.topics_by_name.get(topic.topic_name)
@@ -70,7 +70,9 @@ def _check_topics(
     return response, start_offsets
 
 
-def _fill(response: messages.AlterShareGroupOffsetsResponse, results: Mapping[Partition, ErrorCode]) -> Steps[None]:
+def _fill(
+    response: messages.AlterShareGroupOffsetsResponse, results: Mapping[TopicIdPartition, ErrorCode]
+) -> Steps[None]:
     for topic in response.responses:
         for partition in topic.partitions:
             partition.error_code = partition.error_code or results[topic.topic_id, partition.partition_index]

@@ -13,7 +13,6 @@ from typing import TypeAlias
 
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.share.share_states import GroupShareStates
 from millstream.broker.metadata import NO_LEADER, RESOURCE_GROUP
 from millstream.broker.request import RequestContext
@@ -27,7 +26,7 @@ from millstream.broker.share_coordinator import NO_START_OFFSET, ShareSummary
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.log_reader import EARLIEST
 from millstream.broker.share_partitions.share_partition import Jobs
-from millstream.protocol import TopicPartition
+from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.primitives import ZERO_UUID
@@ -95,7 +94,7 @@ async def _describe(
 
 
 def _read_topics(
-    services: Services, context: RequestContext, summaries: Mapping[Partition, ShareSummary]
+    services: Services, context: RequestContext, summaries: Mapping[TopicIdPartition, ShareSummary]
 ) -> Steps[Topics]:
     """The topics that the group has read, except those that the sender may not see."""
     topics: dict[bytes, messages.DescribeShareGroupOffsetsResponseTopic] = {}
@@ -137,7 +136,7 @@ def _partition(index: int, code: ErrorCode = ErrorCode.NONE) -> messages.Describ
 
 
 def _fill(
-    topics: Topics, summaries: Mapping[Partition, ShareSummary], ends: Mapping[TopicPartition, int]
+    topics: Topics, summaries: Mapping[TopicIdPartition, ShareSummary], ends: Mapping[TopicPartition, int]
 ) -> Steps[None]:
     for topic in topics:
         for partition in topic.partitions:

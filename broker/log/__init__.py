@@ -12,7 +12,6 @@ from millstream.broker.log.checkpoints import (
     CREATION_IDS,
     MAY_LACK_RECORDS,
     RECOVERY_POINTS,
-    TopicIdPartition,
     read_by_topic_id,
     read_checkpoint,
     write_by_topic_id,
@@ -48,6 +47,7 @@ from millstream.broker.log.stored_slices import NEVER_STORED, StoredSlice
 from millstream.broker.log.synced_entries import SegmentSync
 from millstream.broker.log.truncation import EarlierRecords, FullTruncation, Truncation
 from millstream.broker.log.validation import AppendOrigin, InvalidRecords, Validated, limits_of, validate
+from millstream.protocol import TopicIdPartition
 
 __all__ = [
     "BOOT_ID",

@@ -20,7 +20,7 @@ from millstream.broker.log.log_checkpoint import LogCheckpoint
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery_point import RecoverableLog
-from millstream.protocol import TopicPartition
+from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
@@ -44,9 +44,6 @@ BOOT_ID = "boot-id"
 MAY_LACK_RECORDS = "may-lack-records"
 
 FORMAT_VERSION = 0
-
-# The topic id and number of a partition. A topic that is created again has a new id.
-TopicIdPartition = tuple[bytes, int]
 
 
 def write_checkpoint(disk: Disk, path: str, offsets: Mapping[TopicPartition, int]) -> None:

@@ -21,7 +21,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.log.checkpointing import Checkpoint, Checkpoints
-from millstream.broker.log.checkpoints import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles, ClosedSizes, TopicIdPartition
+from millstream.broker.log.checkpoints import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles, ClosedSizes
 from millstream.broker.log.disk import OPEN_FILES_DEFAULT, Disk
 from millstream.broker.log.idle_producers import PRODUCERS_MAX, ProducerLimit
 from millstream.broker.log.journal_entries import TRUNCATE, encode_truncate
@@ -44,7 +44,7 @@ from millstream.broker.log.replay import LogReplay
 from millstream.broker.log.retention import apply_retention
 from millstream.broker.log.synced_entries import SyncedLogs
 from millstream.broker.log.unsynced_tail import LaterSegments
-from millstream.protocol import TopicPartition
+from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import Entry, Filesystem, Journal, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)

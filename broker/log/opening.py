@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 
-from millstream.broker.log.checkpoints import CheckpointFiles, ClosedSizes, TopicIdPartition
+from millstream.broker.log.checkpoints import CheckpointFiles, ClosedSizes
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.journal_entries import APPEND, KINDS, REMOVED, RESTARTED, SYNCED, decode
 from millstream.broker.log.log_config import LogConfig
@@ -29,7 +29,7 @@ from millstream.broker.log.replaced_directories import ReplacedDirectories
 from millstream.broker.log.replay import LogReplay
 from millstream.broker.log.synced_entries import SyncedLog, SyncedLogs
 from millstream.broker.log.unsynced_tail import GIVE_UP, GIVE_UP_OR_KEEP, LaterSegments, MissingRecords
-from millstream.protocol import TopicPartition
+from millstream.protocol import TopicIdPartition, TopicPartition
 from millstream.wal import CorruptionError, Entry, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)

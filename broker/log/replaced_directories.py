@@ -13,7 +13,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from millstream.broker.log.checkpoints import TopicIdPartition
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.journal_entries import APPEND, REMOVED, SYNCED, LogEntry
 from millstream.broker.log.partition_directory import (
@@ -28,6 +27,7 @@ from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery import create_log
 from millstream.broker.log.replay import LogReplay
 from millstream.broker.log.unsynced_tail import VerifiedBatches
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.records import iterate_batches, read_batch_header
 from millstream.wal import StorageError
 

@@ -12,8 +12,8 @@ from millstream.broker.coordination import partition_for
 from millstream.broker.metadata import NO_LEADER, SHARE_GROUP_STATE, MetadataPublisher
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.share_coordinator.coordinator import STATE_APIS, ShareCoordinator
-from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId, TopicIdPartition
-from millstream.protocol import Request
+from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId
+from millstream.protocol import Request, TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_group_state as messages
 

@@ -26,10 +26,6 @@ BATCHES_PER_STEP = 100
 NO_START_OFFSET = -1
 
 
-# Topic id and index.
-TopicIdPartition: TypeAlias = tuple[bytes, int]
-
-
 @dataclass(frozen=True, slots=True)
 class SharePartitionId:
     """A partition as one share group reads it."""

@@ -13,7 +13,8 @@ from typing import Any, NamedTuple, TypeAlias
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.network import PeerConnection, PeerUnreachable
-from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
+from millstream.broker.share_coordinator.records import SharePartitionId
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages import share_groups as messages
 
 VERSION = 1

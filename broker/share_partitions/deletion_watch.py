@@ -19,10 +19,11 @@ from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.client import ShareStateClient
-from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId, TopicIdPartition
+from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId
 from millstream.broker.share_partitions.holes import NO_HOLES, find_holes
 from millstream.broker.share_partitions.log_reader import EARLIEST
 from millstream.broker.share_partitions.table import PARTITIONS_AT_ONCE, SharePartitionTable
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
 

@@ -12,10 +12,10 @@ from millstream.broker.event_loop.slices import Slices, Steps, finish
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Deferred
-from millstream.broker.share_coordinator.records import TopicIdPartition
 from millstream.broker.share_partitions.sessions import Outcome, Sender, ShareSession
 from millstream.broker.share_partitions.share_partition import Fetched, FetchLimits, SharePartition
 from millstream.broker.share_partitions.table import SharePartitionTable
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.share_fetch import (
     AcquiredRecords,

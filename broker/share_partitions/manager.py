@@ -13,7 +13,7 @@ from millstream.broker.partition import Partition, PartitionTable, RemoteRecords
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Deferred
 from millstream.broker.share_coordinator.client import ShareStateClient
-from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
+from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterCounts, DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
 from millstream.broker.share_partitions.deletion_watch import DeletionWatch
@@ -30,6 +30,7 @@ from millstream.broker.share_partitions.sessions import (
 )
 from millstream.broker.share_partitions.share_partition import FetchLimits, Jobs
 from millstream.broker.share_partitions.table import SharePartitionTable
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.share_fetch import ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse
 

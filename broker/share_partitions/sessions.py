@@ -19,9 +19,10 @@ from typing import Protocol, TypeAlias
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.partition import Partition
 from millstream.broker.request import Session
-from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
+from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.record_locks import REJECT, RENEW, Acknowledgement
 from millstream.broker.share_partitions.table import SharePartitionTable
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_fetch
 

@@ -12,7 +12,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.partition import Partition, RemoteRecords
 from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.client import ShareStateClient
-from millstream.broker.share_coordinator.records import SharePartitionId, TopicIdPartition
+from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
 from millstream.broker.share_partitions.expired_locks import ExpiredLocks
@@ -20,6 +20,7 @@ from millstream.broker.share_partitions.job_counts import JobCounter
 from millstream.broker.share_partitions.member_limits import MemberLimits
 from millstream.broker.share_partitions.share_partition import Jobs, SharePartition
 from millstream.broker.share_partitions.skipped_time import SkippedTime
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.share_group_state import ReadShareGroupStateResponsePartitionResult
 

@@ -7,7 +7,7 @@ from millstream.broker.transactions.broker_channel import BrokerChannel
 from millstream.broker.transactions.coordinator import DescribedTransaction, TransactionCoordinator
 from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.records import dump_record
-from millstream.broker.transactions.transaction import V1, V2, Partition, Transaction, TransactionState
+from millstream.broker.transactions.transaction import V1, V2, Transaction, TransactionState
 from millstream.broker.transactions.verification import (
     PartitionKey,
     TransactionVerifier,
@@ -21,7 +21,6 @@ __all__ = [
     "BrokerChannel",
     "DescribedTransaction",
     "MarkerWriter",
-    "Partition",
     "PartitionKey",
     "Transaction",
     "TransactionCoordinator",

@@ -34,7 +34,8 @@ from millstream.broker.transactions.shard import (
     TransactionDecision,
     TransactionShard,
 )
-from millstream.broker.transactions.transaction import NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Partition, Transaction
+from millstream.broker.transactions.transaction import NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Transaction
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import InitProducerIdRequest
 
@@ -51,7 +52,7 @@ class DescribedTransaction:
     `partitions` are those of the open transaction, or those that have no marker yet."""
 
     transaction: Transaction
-    partitions: frozenset[Partition]
+    partitions: frozenset[TopicPartition]
 
 
 class TransactionCoordinator:
@@ -155,7 +156,7 @@ class TransactionCoordinator:
         self,
         transactional_id: str,
         producer: TransactionalProducer,
-        partitions: Collection[Partition],
+        partitions: Collection[TopicPartition],
         *,
         client_version: int,
         may_wait: bool = True,
@@ -172,10 +173,10 @@ class TransactionCoordinator:
         )
 
     async def verify_partitions(
-        self, transactional_id: str, producer: TransactionalProducer, partitions: Collection[Partition]
-    ) -> Mapping[Partition, ErrorCode]:
+        self, transactional_id: str, producer: TransactionalProducer, partitions: Collection[TopicPartition]
+    ) -> Mapping[TopicPartition, ErrorCode]:
         """Whether partitions belong to the open transaction: NONE or TRANSACTION_ABORTABLE for each (KIP-890)."""
-        codes: Mapping[Partition, ErrorCode] = await self._ask(
+        codes: Mapping[TopicPartition, ErrorCode] = await self._ask(
             transactional_id,
             lambda shard, decision, reply: shard.verify_partitions(
                 transactional_id, producer, partitions, decision, reply
@@ -183,7 +184,7 @@ class TransactionCoordinator:
         )
         return codes
 
-    def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[Partition]:
+    def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[TopicPartition]:
         """The partitions of the producer's open transaction, as far as this node knows them without waiting."""
         shard = self._runtime.committed_shard(self.partition_of(transactional_id))
         return () if shard is None else shard.open_partitions(transactional_id, producer)

@@ -16,7 +16,8 @@ from typing import Protocol
 from millstream.broker.config import BrokerConfig
 from millstream.broker.network import LimitedWarnings
 from millstream.broker.platform.clock import Clock
-from millstream.broker.transactions.transaction import V2, Partition, Transaction, TransactionState
+from millstream.broker.transactions.transaction import V2, Transaction, TransactionState
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
@@ -55,7 +56,7 @@ class TransactionLimits:
 
         Returns an error if there are too many. The client then waits or aborts."""
         is_open = before is not None and before.state is TransactionState.ONGOING
-        known: frozenset[Partition] = before.partitions if before is not None else frozenset()
+        known: frozenset[TopicPartition] = before.partitions if before is not None else frozenset()
         limit = self._config.max_transaction_partitions
         if len(after.partitions) > limit:
             self._warn(transactional_id, "max.transaction.partitions", limit)

@@ -12,7 +12,8 @@ from millstream.broker.log import AppendOrigin
 from millstream.broker.metadata import CONSUMER_OFFSETS, MetadataPublisher
 from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.clock import Clock
-from millstream.broker.transactions.transaction import V2, Partition
+from millstream.broker.transactions.transaction import V2
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import WritableTxnMarker
 from millstream.protocol.records import ControlType, end_transaction_marker
@@ -37,7 +38,7 @@ class MarkerWriter:
         self._groups = groups
         self._clock = clock
 
-    async def write_all(self, markers: Sequence[tuple[WritableTxnMarker, Partition]]) -> Sequence[ErrorCode]:
+    async def write_all(self, markers: Sequence[tuple[WritableTxnMarker, TopicPartition]]) -> Sequence[ErrorCode]:
         """Append markers, wait for their commit, and return the result for each partition.
 
         All appends happen before the wait, so that one commit covers them."""
@@ -63,8 +64,8 @@ class MarkerWriter:
     def write(
         self,
         marker: WritableTxnMarker,
-        partitions: Iterable[Partition],
-        on_written: Callable[[Partition, ErrorCode], None],
+        partitions: Iterable[TopicPartition],
+        on_written: Callable[[TopicPartition, ErrorCode], None],
     ) -> None:
         """Append a marker to several partitions. `marker.topics` is not used.
 
@@ -83,7 +84,7 @@ class MarkerWriter:
         )
 
     def _write(
-        self, marker: WritableTxnMarker, batch: bytes, place: Partition, on_written: Callable[[ErrorCode], None]
+        self, marker: WritableTxnMarker, batch: bytes, place: TopicPartition, on_written: Callable[[ErrorCode], None]
     ) -> None:
         topic, index = place
         partition = self._partitions.find(topic, index)

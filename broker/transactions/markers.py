@@ -30,7 +30,8 @@ from millstream.broker.metadata import NO_LEADER, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.shard import PreparedTransaction
-from millstream.broker.transactions.transaction import Partition, TransactionState
+from millstream.broker.transactions.transaction import TransactionState
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import (
     WritableTxnMarker,
@@ -67,7 +68,7 @@ class _Job:
 
     prepared: PreparedTransaction
     coordinator: int
-    missing: set[Partition]
+    missing: set[TopicPartition]
     is_cancelled: bool = False
 
 
@@ -76,7 +77,7 @@ class _Destination:
     """Markers that wait for the next request in one lane to one broker."""
 
     drainer: Drainer
-    waiting: list[tuple[_Job, list[Partition]]] = field(default_factory=list)
+    waiting: list[tuple[_Job, list[TopicPartition]]] = field(default_factory=list)
 
 
 class MarkerSender:
@@ -103,7 +104,7 @@ class MarkerSender:
         self._jobs: dict[int, dict[str, _Job]] = {}
         self._destinations: dict[tuple[int, Lane], _Destination] = {}
         # Partitions whose last marker was not committed in time.
-        self._slow: set[Partition] = set()
+        self._slow: set[TopicPartition] = set()
         self._retries: set[asyncio.TimerHandle] = set()
 
     def begin(self, coordinator: int, prepared: PreparedTransaction) -> None:
@@ -115,7 +116,7 @@ class MarkerSender:
         job = jobs[prepared.transactional_id] = _Job(prepared, coordinator, set(prepared.transaction.partitions))
         self._distribute(job, job.missing)
 
-    def missing(self, coordinator: int, transactional_id: str) -> frozenset[Partition] | None:
+    def missing(self, coordinator: int, transactional_id: str) -> frozenset[TopicPartition] | None:
         """The partitions that have no marker yet. None if no markers are being sent for this id."""
         job = self._jobs.get(coordinator, {}).get(transactional_id)
         return None if job is None else frozenset(job.missing)
@@ -133,9 +134,9 @@ class MarkerSender:
 
     # --- sending -------------------------------------------------------------------------------------------------
 
-    def _distribute(self, job: _Job, partitions: Iterable[Partition]) -> None:
+    def _distribute(self, job: _Job, partitions: Iterable[TopicPartition]) -> None:
         """Queue markers for the present leaders of `partitions`."""
-        by_destination: dict[tuple[int, Lane], list[Partition]] = {}
+        by_destination: dict[tuple[int, Lane], list[TopicPartition]] = {}
         without_leader = []
         image = self._publisher.image
         for topic, index in sorted(partitions):  # the simulation needs the same order in every run
@@ -158,7 +159,7 @@ class MarkerSender:
         self._retry(job, without_leader)
         self._finish_if_done(job)
 
-    def _append_markers(self, job: _Job, partitions: list[Partition]) -> None:
+    def _append_markers(self, job: _Job, partitions: list[TopicPartition]) -> None:
         if job.is_cancelled:
             return
         now, later = partitions[:PARTITIONS_AT_ONCE], partitions[PARTITIONS_AT_ONCE:]
@@ -166,7 +167,7 @@ class MarkerSender:
             self._loop.call_soon(self._append_markers, job, later)
         self._writer.write(_marker(job.prepared, now), now, partial(self._appended, job))
 
-    def _appended(self, job: _Job, partition: Partition, code: ErrorCode) -> None:
+    def _appended(self, job: _Job, partition: TopicPartition, code: ErrorCode) -> None:
         self._answered(job, {partition: code})
 
     def _destination(self, node_id: int, lane: Lane) -> _Destination:
@@ -189,7 +190,7 @@ class MarkerSender:
             if sent:
                 await self._send_to(node_id, lane, sent)
 
-    async def _send_to(self, node_id: int, lane: Lane, sent: list[tuple[_Job, list[Partition]]]) -> None:
+    async def _send_to(self, node_id: int, lane: Lane, sent: list[tuple[_Job, list[TopicPartition]]]) -> None:
         request = WriteTxnMarkersRequest(markers=[_marker(job.prepared, partitions) for job, partitions in sent])
         try:
             response = await self._send(node_id, lane, request)
@@ -209,14 +210,14 @@ class MarkerSender:
         for job, partitions in sent[len(response.markers) :]:
             self._retry(job, partitions)
 
-    def _note_slow(self, codes: dict[Partition, ErrorCode]) -> None:
+    def _note_slow(self, codes: dict[TopicPartition, ErrorCode]) -> None:
         for partition, code in codes.items():
             if code is ErrorCode.REQUEST_TIMED_OUT:
                 self._slow.add(partition)
             else:
                 self._slow.discard(partition)
 
-    def _answered(self, job: _Job, codes: dict[Partition, ErrorCode]) -> None:
+    def _answered(self, job: _Job, codes: dict[TopicPartition, ErrorCode]) -> None:
         if job.is_cancelled:
             return
         if any(code in _FENCED for code in codes.values()):
@@ -227,7 +228,7 @@ class MarkerSender:
         self._retry(job, [partition for partition, code in codes.items() if code is not ErrorCode.NONE])
         self._finish_if_done(job)
 
-    def _retry(self, job: _Job, partitions: list[Partition]) -> None:
+    def _retry(self, job: _Job, partitions: list[TopicPartition]) -> None:
         if not partitions or job.is_cancelled:
             return
 
@@ -251,7 +252,7 @@ class MarkerSender:
             del jobs[job.prepared.transactional_id]
 
 
-def _marker(prepared: PreparedTransaction, partitions: list[Partition]) -> WritableTxnMarker:
+def _marker(prepared: PreparedTransaction, partitions: list[TopicPartition]) -> WritableTxnMarker:
     transaction = prepared.transaction
     by_topic: dict[str, list[int]] = {}
     for topic, index in partitions:

@@ -12,7 +12,8 @@ from millstream.broker.coordination import DataNeeded, Decision, Reply, TimerKey
 from millstream.broker.transactions import transaction as rules
 from millstream.broker.transactions.limits import TransactionLimits
 from millstream.broker.transactions.records import TransactionRecord, decode_record, encode_record
-from millstream.broker.transactions.transaction import Partition, Transaction, TransactionState
+from millstream.broker.transactions.transaction import Transaction, TransactionState
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType
 
@@ -182,7 +183,7 @@ class TransactionShard:
         self,
         transactional_id: str,
         producer: TransactionalProducer,
-        partitions: Collection[Partition],
+        partitions: Collection[TopicPartition],
         client_version: int,
         may_wait: bool,
         decision: TransactionDecision,
@@ -214,14 +215,14 @@ class TransactionShard:
         self,
         transactional_id: str,
         producer: TransactionalProducer,
-        partitions: Collection[Partition],
+        partitions: Collection[TopicPartition],
         decision: TransactionDecision,
         reply: Reply,
     ) -> None:
         """Check that partitions belong to the open transaction. Responds with an error code for each."""
         decision.reply(reply, rules.verify_partitions(self.transactions.get(transactional_id), *producer, partitions))
 
-    def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[Partition]:
+    def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[TopicPartition]:
         """The partitions that `verify_partitions` would accept."""
         transaction = self.transactions.get(transactional_id)
         if transaction is None or transaction.state is not TransactionState.ONGOING:

@@ -27,6 +27,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 NO_PRODUCER_ID = -1
@@ -37,8 +38,6 @@ PRODUCER_EPOCH_MAX = 0x7FFE
 # Levels of the feature transaction.version, and the generation of a client in Kafka's records. Level 1 only changes the
 # format of records.
 V1, V2 = 0, 2
-
-Partition = tuple[str, int]
 
 
 class TransactionState(IntEnum):
@@ -75,7 +74,7 @@ class Transaction:
     producer_epoch: int
     timeout_ms: int
     state: TransactionState = TransactionState.EMPTY
-    partitions: frozenset[Partition] = frozenset()
+    partitions: frozenset[TopicPartition] = frozenset()
     start_ms: int = -1
     updated_ms: int = -1
     last_producer_epoch: int = NO_PRODUCER_EPOCH
@@ -176,7 +175,7 @@ def add_partitions(
     transaction: Transaction | None,
     producer_id: int,
     producer_epoch: int,
-    partitions: Iterable[Partition],
+    partitions: Iterable[TopicPartition],
     now_ms: int,
     *,
     client_version: int,
@@ -201,13 +200,13 @@ def add_partitions(
 
 
 def verify_partitions(
-    transaction: Transaction | None, producer_id: int, producer_epoch: int, partitions: Iterable[Partition]
-) -> Mapping[Partition, ErrorCode]:
+    transaction: Transaction | None, producer_id: int, producer_epoch: int, partitions: Iterable[TopicPartition]
+) -> Mapping[TopicPartition, ErrorCode]:
     """Whether partitions belong to the open transaction (KIP-890): NONE or TRANSACTION_ABORTABLE for each."""
     transaction = check_producer(transaction, producer_id, producer_epoch)
     if transaction.state.is_prepared:
         raise concurrent_transactions()
-    known = transaction.partitions if transaction.state is TransactionState.ONGOING else frozenset[Partition]()
+    known = transaction.partitions if transaction.state is TransactionState.ONGOING else frozenset[TopicPartition]()
     return {each: ErrorCode.NONE if each in known else ErrorCode.TRANSACTION_ABORTABLE for each in partitions}
 
 

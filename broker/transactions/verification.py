@@ -25,11 +25,11 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import NO_LEADER, TRANSACTION_STATE, MetadataPublisher, PartitionImage
 from millstream.broker.network import PeerUnreachable
-from millstream.broker.partition import Partition as LocalPartition
-from millstream.broker.partition import PartitionTable
+from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.transactions.broker_channel import BrokerChannel
 from millstream.broker.transactions.coordinator import TransactionCoordinator
-from millstream.broker.transactions.transaction import V1, V2, Partition
+from millstream.broker.transactions.transaction import V1, V2
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ProduceRequest
 from millstream.protocol.messages.transactions import (
@@ -59,7 +59,7 @@ ADD_RETRIES_S = (0.001, 0.002, 0.004, 0.008, 0.016, 0.03, 0.04)
 class Unverified:
     """A partition that will get the first records of a transaction, and the sequence of the first batch."""
 
-    partition: Partition
+    partition: TopicPartition
     log: PartitionLog
     first_sequence: int
 
@@ -131,7 +131,7 @@ class TransactionVerifier:
         return refused
 
     async def verify_offsets(
-        self, version: int, transactional_id: str, producer: TransactionalProducer, partition: LocalPartition
+        self, version: int, transactional_id: str, producer: TransactionalProducer, partition: Partition
     ) -> None:
         """Verify the transaction of a TxnOffsetCommit request.
 
@@ -174,7 +174,7 @@ class TransactionVerifier:
         unverified: Collection[Unverified],
         *,
         client_version: int,
-    ) -> Mapping[Partition, ErrorCode]:
+    ) -> Mapping[TopicPartition, ErrorCode]:
         """Ask the coordinator whether the partitions belong to the open transaction.
 
         Returns the partitions that must not be written to, with the coordinator's error. Partitions of V2 clients are
@@ -204,10 +204,10 @@ class TransactionVerifier:
         leader: int,
         transactional_id: str,
         producer: TransactionalProducer,
-        partitions: Collection[Partition],
+        partitions: Collection[TopicPartition],
         *,
         adds: bool,
-    ) -> Mapping[Partition, ErrorCode]:
+    ) -> Mapping[TopicPartition, ErrorCode]:
         if leader == NO_LEADER:
             return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if leader == self._partitions.node_id:
@@ -221,8 +221,13 @@ class TransactionVerifier:
         return codes
 
     async def _ask_here(
-        self, transactional_id: str, producer: TransactionalProducer, partitions: Collection[Partition], *, adds: bool
-    ) -> Mapping[Partition, ErrorCode]:
+        self,
+        transactional_id: str,
+        producer: TransactionalProducer,
+        partitions: Collection[TopicPartition],
+        *,
+        adds: bool,
+    ) -> Mapping[TopicPartition, ErrorCode]:
         try:
             if not adds:
                 return await self._transactions.verify_partitions(transactional_id, producer, partitions)
@@ -236,10 +241,10 @@ class TransactionVerifier:
         leader: int,
         transactional_id: str,
         producer: TransactionalProducer,
-        partitions: Collection[Partition],
+        partitions: Collection[TopicPartition],
         *,
         adds: bool,
-    ) -> Mapping[Partition, ErrorCode]:
+    ) -> Mapping[TopicPartition, ErrorCode]:
         codes = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         by_topic: dict[str, AddPartitionsToTxnTopic] = {}
         for name, index in partitions:
@@ -268,7 +273,7 @@ def _has_newer_marker(unverified: Unverified, producer: TransactionalProducer, c
     return entry is not None and entry.coordinator_epoch > coordinator.leader_epoch
 
 
-def _needs_verification(partition: LocalPartition, producer: TransactionalProducer) -> bool:
+def _needs_verification(partition: Partition, producer: TransactionalProducer) -> bool:
     is_leader = partition.check_leader() is ErrorCode.NONE
     return is_leader and partition.log.producer_states.needs_verification(*producer)
 

@@ -22,9 +22,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from functools import cache
 from importlib import import_module
-from typing import Any, TypeAlias
+from typing import Any
 
-from millstream.protocol import Message
+from millstream.protocol import Message, TopicIdPartition
 from millstream.protocol.versioned import decode_body, decode_versioned, encode_prefixed, encode_versioned
 
 # Names of group protocols (KIP-848).
@@ -32,8 +32,6 @@ CONSUMER_PROTOCOL = "consumer"
 SHARE_PROTOCOL = "share"
 STREAMS_PROTOCOL = "streams"
 
-# Topic id and partition.
-Partition: TypeAlias = tuple[bytes, int]
 
 _KEY_VERSION = 0
 _VALUE_VERSION = 0
@@ -121,7 +119,7 @@ def decode_part(record_type: int, key: bytes, value: bytes | None) -> PartRecord
     return PartRecord(group_type, group_id, part, decoded_value, *name)
 
 
-def by_topic(partitions: Iterable[Partition]) -> dict[bytes, list[int]]:
+def by_topic(partitions: Iterable[TopicIdPartition]) -> dict[bytes, list[int]]:
     """Ascending partition numbers by topic id, as records and responses list them."""
     topics: defaultdict[bytes, list[int]] = defaultdict(list)
     for topic_id, index in partitions:

@@ -29,14 +29,14 @@ from millstream.broker.groups.common.assignment import (
     new_assignment,
 )
 from millstream.broker.groups.common.group import Draft, existing_topics
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.metadata import TopicImage
+from millstream.protocol import TopicIdPartition
 
 logger = logging.getLogger(__name__)
 
 # Partitions by member id.
-Assignment: TypeAlias = dict[str, frozenset[Partition]]
+Assignment: TypeAlias = dict[str, frozenset[TopicIdPartition]]
 
 # How often `uniform` goes through all topics to move partitions between members with different subscriptions.
 BALANCE_ROUNDS_MAX = 16
@@ -53,7 +53,7 @@ class Subscriber:
 
 # An assignor gets the members, the number of partitions of each subscribed topic, and the assignment until now.
 Assignor: TypeAlias = Callable[
-    [Sequence[Subscriber], Mapping[bytes, int], Mapping[str, Set[Partition]]],
+    [Sequence[Subscriber], Mapping[bytes, int], Mapping[str, Set[TopicIdPartition]]],
     Steps[Assignment],
 ]
 
@@ -62,7 +62,7 @@ Assignor: TypeAlias = Callable[
 
 
 def assign_uniformly(
-    members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[Partition]]
+    members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[TopicIdPartition]]
 ) -> Steps[Assignment]:
     ordered = sorted(members, key=lambda member: member.member_id)
     if len({member.topics for member in members}) <= 1:
@@ -71,7 +71,7 @@ def assign_uniformly(
 
 
 def _assign_equal_subscriptions(
-    members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[Partition]]
+    members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[TopicIdPartition]]
 ) -> Steps[Assignment]:
     """The `uniform` assignor for members that all subscribe to the same topics.
 
@@ -85,7 +85,7 @@ def _assign_equal_subscriptions(
     free = [partition for partition in everything if partition in free_now]
     yield
     share, one_more = divmod(len(everything), len(members))
-    assignment: dict[str, list[Partition]] = {}
+    assignment: dict[str, list[TopicIdPartition]] = {}
     missing: list[tuple[str, int]] = []
     for index, member in enumerate(members):
         quota = share + (one_more > 0)
@@ -118,7 +118,7 @@ class _Balance:
         self._held: dict[bytes, dict[int, list[int]]] = {topic: {} for topic in partition_counts}
         self._load = [0] * len(members)
 
-    def assign(self, current: Mapping[str, Set[Partition]]) -> Steps[Assignment]:
+    def assign(self, current: Mapping[str, Set[TopicIdPartition]]) -> Steps[Assignment]:
         for position, member in enumerate(self._members):
             self._add(position, member, current.get(member.member_id, frozenset()))
             yield
@@ -141,14 +141,14 @@ class _Balance:
                 yield
             if not has_moved:
                 break
-        found: dict[str, list[Partition]] = {member.member_id: [] for member in self._members}
+        found: dict[str, list[TopicIdPartition]] = {member.member_id: [] for member in self._members}
         for topic, held in self._held.items():
             for position, indexes in held.items():
                 found[self._members[position].member_id] += [(topic, index) for index in indexes]
             yield
         return {member_id: frozenset(partitions) for member_id, partitions in found.items()}
 
-    def _add(self, position: int, member: Subscriber, current: Set[Partition]) -> None:
+    def _add(self, position: int, member: Subscriber, current: Set[TopicIdPartition]) -> None:
         for topic in member.topics:
             self._subscribers[topic].append(position)
             self._held[topic][position] = []
@@ -204,7 +204,7 @@ class _Balance:
 
 
 def assign_ranges(
-    members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[Partition]]
+    members: Sequence[Subscriber], partition_counts: Mapping[bytes, int], current: Mapping[str, Set[TopicIdPartition]]
 ) -> Steps[Assignment]:
     """The `range` assignor: each member gets a contiguous range of the partitions of each topic.
 
@@ -217,7 +217,7 @@ def assign_ranges(
         for topic in member.topics:
             subscribers[topic].append(member.member_id)
         yield
-    found: dict[str, list[Partition]] = {member.member_id: [] for member in members}
+    found: dict[str, list[TopicIdPartition]] = {member.member_id: [] for member in members}
     for topic, member_ids in subscribers.items():
         start = 0
         for position, member_id in enumerate(member_ids):

@@ -19,12 +19,13 @@ from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE
 from millstream.broker.groups.classic.member import Member as ClassicMember
 from millstream.broker.groups.common.group import FIRST_EPOCH
 from millstream.broker.groups.common.reconciliation import ReconcilingGroupState
-from millstream.broker.groups.common.records import Part, Partition, PartRecord, by_topic
+from millstream.broker.groups.common.records import Part, PartRecord, by_topic
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.consumer.member import ClassicSettings, Member, Subscription
 from millstream.broker.groups.group import Group, Topics
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord
 from millstream.broker.metadata import TopicImage
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.messages.consumer_protocol import (
     ConsumerProtocolAssignment,
@@ -63,8 +64,8 @@ def upgrade(
         for member in group.members.values()
         if not member.is_new
     ]
-    taken: set[Partition] = set()
-    held: dict[str, set[Partition]] = {}
+    taken: set[TopicIdPartition] = set()
+    held: dict[str, set[TopicIdPartition]] = {}
     for member in former:
         held[member.member_id] = member.assigned - taken
         taken |= member.assigned
@@ -124,7 +125,7 @@ class _FormerMember:
         self.assigned = set(partitions_of(assignment.assigned_partitions, topics))
         self.owned = set(partitions_of(self._subscription.owned_partitions, topics))
 
-    def converted(self, held: Iterable[Partition], epoch: int) -> Member:
+    def converted(self, held: Iterable[TopicIdPartition], epoch: int) -> Member:
         member, subscription = self._member, self._subscription
         return Member(
             member_id=member.member_id,
@@ -143,7 +144,7 @@ class _FormerMember:
         )
 
 
-def partitions_of(held: Iterable[TopicPartition], topics: Mapping[str, TopicImage]) -> Iterator[Partition]:
+def partitions_of(held: Iterable[TopicPartition], topics: Mapping[str, TopicImage]) -> Iterator[TopicIdPartition]:
     """Partitions as the classic protocol names them. Deleted topics are left out."""
     for topic in held:
         known = topics.get(topic.topic)
@@ -218,7 +219,7 @@ def _classic_member(member: Member) -> ClassicMember:
 
 
 def encode_assignment(
-    partitions: Iterable[Partition], names: Mapping[bytes, str], protocols: Sequence[tuple[str, bytes]]
+    partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str], protocols: Sequence[tuple[str, bytes]]
 ) -> bytes:
     """An assignment in the version that the member uses for its own metadata. `names` are those of the topic ids."""
     assigned = [

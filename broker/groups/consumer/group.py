@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Self
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.reconciliation import ReconcilingGroup
-from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, Part, Partition, PartRecord, by_topic
+from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, Part, PartRecord, by_topic
 from millstream.broker.groups.consumer.member import (
     Member,
     Subscription,
@@ -20,6 +20,7 @@ from millstream.broker.groups.consumer.member import (
 )
 from millstream.broker.groups.group import Topics
 from millstream.broker.metadata import TopicImage
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages import consumer_groups as messages
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.group_records import (
@@ -38,7 +39,7 @@ class Resolution(NamedTuple):
     time_ms: int
 
 
-class ConsumerGroup(ReconcilingGroup[Member, Partition]):
+class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
     group_type = CONSUMER_PROTOCOL
     member_class = Member
 
@@ -49,7 +50,7 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
         # Derived from the members: the topics that any of them subscribes to, or None if they have changed.
         self._subscribed_topics: Set[str] | None = None
         # The member that has a partition, or is still giving it up.
-        self.holders: dict[Partition, str] = {}
+        self.holders: dict[TopicIdPartition, str] = {}
 
         # Not replicated: what each regular expression was last resolved with.
         self.resolved: dict[str, Resolution] = {}
@@ -87,7 +88,7 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
         classic = member.subscription.classic
         return group_config.consumer_session_timeout_ms if classic is None else classic.session_timeout_ms
 
-    def target_of(self, member: Member) -> Set[Partition]:
+    def target_of(self, member: Member) -> Set[TopicIdPartition]:
         """The target partitions of a member, without topics that it no longer subscribes to.
 
         The target assignment may be older than the subscription."""
@@ -95,10 +96,10 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
         subscribed = {topics[name].topic_id for name in self.topics_of(member.subscription) if name in topics}
         return {partition for partition in self.targets.get(member.member_id, ()) if partition[0] in subscribed}
 
-    def is_free(self, each: Partition, member: Member) -> bool:
+    def is_free(self, each: TopicIdPartition, member: Member) -> bool:
         return self.holders.get(each, member.member_id) == member.member_id
 
-    def assigned_for(self, request: OffsetCommitRequest | TxnOffsetCommitRequest) -> Iterator[Partition]:
+    def assigned_for(self, request: OffsetCommitRequest | TxnOffsetCommitRequest) -> Iterator[TopicIdPartition]:
         topics = self.cluster_topics()
         for topic in request.topics:
             known = topics.get(topic.name)
@@ -113,7 +114,7 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
     def assignment_record(self, member: Member) -> PartRecord:
         return self.record(Part.ASSIGNMENT, write_assignment(member), member.member_id)
 
-    def target_record(self, member_id: str, target: Iterable[Partition]) -> PartRecord:
+    def target_record(self, member_id: str, target: Iterable[TopicIdPartition]) -> PartRecord:
         topics = [TopicPartition(topic_id=topic, partitions=indexes) for topic, indexes in by_topic(target).items()]
         return self.record(Part.TARGET, ConsumerGroupTargetAssignmentMemberValue(topic_partitions=topics), member_id)
 
@@ -150,7 +151,7 @@ class ConsumerGroup(ReconcilingGroup[Member, Partition]):
     def _assigned(self, member: Member, value: Any) -> Member:
         return read_assignment(member, value)
 
-    def _read_target(self, value: Any) -> frozenset[Partition]:
+    def _read_target(self, value: Any) -> frozenset[TopicIdPartition]:
         return frozenset((topic.topic_id, index) for topic in value.topic_partitions for index in topic.partitions)
 
     def _replay_other(self, name: str, value: Any) -> None:
@@ -210,7 +211,9 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
     return description
 
 
-def _describe_partitions(partitions: Iterable[Partition], names: Mapping[bytes, str]) -> messages.DescribedAssignment:
+def _describe_partitions(
+    partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str]
+) -> messages.DescribedAssignment:
     """Omits topics that have no name in `names`, such as deleted ones."""
     return messages.DescribedAssignment(
         topic_partitions=[

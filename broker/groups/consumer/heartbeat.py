@@ -22,7 +22,7 @@ from millstream.broker.groups.common.assignment import TargetAssignment, Unassig
 from millstream.broker.groups.common.group import SESSION, Draft, update_epoch
 from millstream.broker.groups.common.member import JOIN_EPOCH, sender_problem
 from millstream.broker.groups.common.reconciliation import check_heartbeat_epoch, reconcile_member, replace_static
-from millstream.broker.groups.common.records import Partition, by_topic
+from millstream.broker.groups.common.records import by_topic
 from millstream.broker.groups.consumer.assignment import assign, preferred_assignor
 from millstream.broker.groups.consumer.conversion import check_upgrade, downgrade_if_possible, upgrade
 from millstream.broker.groups.consumer.group import ConsumerGroup, Resolution
@@ -32,6 +32,7 @@ from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.patterns import name_matcher
 from millstream.broker.request import RequestContext
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import (
     Assignment,
@@ -64,7 +65,7 @@ class Heartbeat:
     acls: object = None
 
     @property
-    def owned(self) -> frozenset[Partition] | None:
+    def owned(self) -> frozenset[TopicIdPartition] | None:
         topics = self.request.topic_partitions
         if topics is None:
             return None

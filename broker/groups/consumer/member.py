@@ -6,7 +6,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from millstream.broker.groups.common.member import AssignedMember, MemberState
-from millstream.broker.groups.common.records import Partition, by_topic
+from millstream.broker.groups.common.records import by_topic
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.group_records import (
     ClassicMemberMetadata,
     ClassicProtocol,
@@ -42,7 +43,7 @@ class Subscription:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member(AssignedMember[Partition]):
+class Member(AssignedMember[TopicIdPartition]):
     subscription: Subscription = Subscription()
 
     @property
@@ -110,7 +111,7 @@ def write_assignment(member: Member) -> ConsumerGroupCurrentMemberAssignmentValu
     )
 
 
-def _with_epochs(partitions: Mapping[Partition, int]) -> list[TopicPartitions]:
+def _with_epochs(partitions: Mapping[TopicIdPartition, int]) -> list[TopicPartitions]:
     return [
         TopicPartitions(
             topic_id=topic_id,
@@ -132,7 +133,7 @@ def read_assignment(member: Member, value: ConsumerGroupCurrentMemberAssignmentV
     )
 
 
-def _read_epochs(topics: Iterable[TopicPartitions], default_epoch: int) -> Iterator[tuple[Partition, int]]:
+def _read_epochs(topics: Iterable[TopicPartitions], default_epoch: int) -> Iterator[tuple[TopicIdPartition, int]]:
     """Yields each partition of a record with its assignment epoch.
 
     Records of Kafka before 4.3 have no epochs, so their partitions get `default_epoch`."""

@@ -14,8 +14,9 @@ from functools import cache
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.assignment import TargetAssignment, new_assignment
 from millstream.broker.groups.common.group import existing_topics
-from millstream.broker.groups.common.records import Partition, by_topic
+from millstream.broker.groups.common.records import by_topic
 from millstream.broker.groups.share.group import ShareGroup
+from millstream.protocol import TopicIdPartition
 
 logger = logging.getLogger(__name__)
 
@@ -45,14 +46,14 @@ def compute_assignment(group: ShareGroup) -> Steps[TargetAssignment]:
 
 def assign_simply(
     subscriptions: Mapping[str, frozenset[bytes]],
-    partitions: Set[Partition],
-    current: Mapping[str, Set[Partition]],
-) -> Steps[dict[str, frozenset[Partition]]]:
+    partitions: Set[TopicIdPartition],
+    current: Mapping[str, Set[TopicIdPartition]],
+) -> Steps[dict[str, frozenset[TopicIdPartition]]]:
     """Returns the partitions of each member.
 
     `subscriptions` has the topic ids of each member, and `current` its partitions until now. `partitions` are those
     that can be assigned."""
-    assignment: dict[str, set[Partition]] = {member_id: set() for member_id in subscriptions}
+    assignment: dict[str, set[TopicIdPartition]] = {member_id: set() for member_id in subscriptions}
     subscribed = frozenset().union(*subscriptions.values())
     if len(set(subscriptions.values())) == 1:
         wanted = sorted(partition for partition in partitions if partition[0] in subscribed)
@@ -66,16 +67,16 @@ def assign_simply(
 
 def _divide(
     members: Sequence[str],
-    partitions: Sequence[Partition],
-    current: Mapping[str, Set[Partition]],
-    assignment: dict[str, set[Partition]],
+    partitions: Sequence[TopicIdPartition],
+    current: Mapping[str, Set[TopicIdPartition]],
+    assignment: dict[str, set[TopicIdPartition]],
 ) -> Steps[None]:
     """Divide the partitions evenly between the members, and add them to `assignment`."""
     if not members or not partitions:
         return
     members_each = -(-len(members) // len(partitions))
     share, one_more = divmod(members_each * len(partitions), len(members))
-    assigned: dict[str, set[Partition]] = {}
+    assigned: dict[str, set[TopicIdPartition]] = {}
     # How many more members each partition needs, and how many more partitions each member.
     open_places = dict.fromkeys(partitions, members_each)
     unfilled: dict[str, int] = {}
@@ -101,7 +102,9 @@ def _divide(
         assignment[member_id] |= received
 
 
-def _place(partition: Partition, assigned: Mapping[str, set[Partition]], unfilled: Mapping[str, int]) -> str:
+def _place(
+    partition: TopicIdPartition, assigned: Mapping[str, set[TopicIdPartition]], unfilled: Mapping[str, int]
+) -> str:
     """Give the partition to another member. Returns the unfilled member that has one partition more afterwards."""
     for member_id in unfilled:
         if partition not in assigned[member_id]:

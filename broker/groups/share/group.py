@@ -14,7 +14,7 @@ from typing import Any
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.group import AssignedGroup, existing_topics
-from millstream.broker.groups.common.records import SHARE_PROTOCOL, Part, Partition, PartRecord, by_topic
+from millstream.broker.groups.common.records import SHARE_PROTOCOL, Part, PartRecord, by_topic
 from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.share.member import (
@@ -26,6 +26,7 @@ from millstream.broker.groups.share.member import (
     write_subscription,
 )
 from millstream.broker.metadata import TopicImage
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
@@ -48,13 +49,15 @@ class StatePartitions:
     initialized     the state exists, and the partition can be assigned
     deleting        a topic whose states may be deleted already"""
 
-    initializing: frozenset[Partition] = frozenset()
-    initialized: frozenset[Partition] = frozenset()
+    initializing: frozenset[TopicIdPartition] = frozenset()
+    initialized: frozenset[TopicIdPartition] = frozenset()
     deleting: frozenset[bytes] = frozenset()
     # The names of all these topics by id.
     names: Mapping[bytes, str] = field(default_factory=dict)
 
-    def begin_initializing(self, partitions: Collection[Partition], names: Mapping[bytes, str]) -> StatePartitions:
+    def begin_initializing(
+        self, partitions: Collection[TopicIdPartition], names: Mapping[bytes, str]
+    ) -> StatePartitions:
         """A copy in which `partitions` are initializing.
 
         Partitions that already have a state stay initialized. If replacing their states fails, the old ones are still
@@ -66,12 +69,12 @@ class StatePartitions:
             names={**self.names, **names},
         )
 
-    def finish_initializing(self, partitions: Collection[Partition]) -> StatePartitions:
+    def finish_initializing(self, partitions: Collection[TopicIdPartition]) -> StatePartitions:
         """A copy in which `partitions` are initialized. Ignores those whose topic was deleted in the meantime."""
         done = self.initializing.intersection(partitions)
         return replace(self, initializing=self.initializing - done, initialized=self.initialized | done)
 
-    def added_later(self, partitions: Collection[Partition]) -> frozenset[Partition]:
+    def added_later(self, partitions: Collection[TopicIdPartition]) -> frozenset[TopicIdPartition]:
         """Those of `partitions` that were added to a topic after the group began to read it.
 
         A group may have states for only some partitions, because their offsets were set by hand. It has read none of
@@ -106,7 +109,7 @@ class ShareGroupState(StrEnum):
     STABLE = "Stable"
 
 
-class ShareGroup(AssignedGroup[Member, Partition]):
+class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
     """A share group. Members get their target assignment at once, so a group has only two states."""
 
     group_type = SHARE_PROTOCOL
@@ -132,7 +135,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
     def session_timeout_ms(self, member: Member, group_config: GroupConfig) -> int:
         return group_config.share_session_timeout_ms
 
-    def uninitialized(self) -> frozenset[Partition]:
+    def uninitialized(self) -> frozenset[TopicIdPartition]:
         """Existing partitions that cannot be assigned yet, because they have no share state."""
         if not self.states.initializing:
             return frozenset()
@@ -171,7 +174,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
     def assignment_record(self, member: Member) -> PartRecord:
         return self.record(Part.ASSIGNMENT, write_assignment(member), member.member_id)
 
-    def target_record(self, member_id: str, target: Iterable[Partition]) -> PartRecord:
+    def target_record(self, member_id: str, target: Iterable[TopicIdPartition]) -> PartRecord:
         value = ShareGroupTargetAssignmentMemberValue(topic_partitions=write_partitions(target))
         return self.record(Part.TARGET, value, member_id)
 
@@ -214,7 +217,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
         epoch, previous_epoch = value.member_epoch, value.previous_member_epoch
         return replace(member, epoch=epoch, previous_epoch=previous_epoch, assigned=assigned)
 
-    def _read_target(self, value: Any) -> frozenset[Partition]:
+    def _read_target(self, value: Any) -> frozenset[TopicIdPartition]:
         return read_partitions(value.topic_partitions)
 
     def _replay_other(self, name: str, value: Any) -> None:
@@ -222,7 +225,7 @@ class ShareGroup(AssignedGroup[Member, Partition]):
         self.states = StatePartitions() if value is None else _read_states(value)
 
 
-def _named_topics(partitions: Iterable[Partition], names: Mapping[bytes, str]) -> list[TopicPartitionsInfo]:
+def _named_topics(partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str]) -> list[TopicPartitionsInfo]:
     return [
         TopicPartitionsInfo(topic_id=topic_id, topic_name=names[topic_id], partitions=indexes)
         for topic_id, indexes in by_topic(partitions).items()

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass, replace
 
 from millstream.broker.groups.common.member import AssignedMember
-from millstream.broker.groups.common.records import Partition, by_topic
+from millstream.broker.groups.common.records import by_topic
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.group_records import TopicPartition
 from millstream.protocol.messages.share_group_records import (
     ShareGroupCurrentMemberAssignmentValue,
@@ -26,10 +27,10 @@ class Subscription:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Member(AssignedMember[Partition]):
+class Member(AssignedMember[TopicIdPartition]):
     subscription: Subscription = Subscription()
 
-    def with_target(self, epoch: int, target: Iterable[Partition]) -> Member:
+    def with_target(self, epoch: int, target: Iterable[TopicIdPartition]) -> Member:
         """The member with the target assignment of `epoch`. It takes effect at once: members share partitions, so
         nobody has to give up a partition first."""
         return replace(self.at_epoch(epoch), assigned=dict.fromkeys(target, epoch))
@@ -64,9 +65,9 @@ def write_assignment(member: Member) -> ShareGroupCurrentMemberAssignmentValue:
     )
 
 
-def write_partitions(partitions: Iterable[Partition]) -> list[TopicPartition]:
+def write_partitions(partitions: Iterable[TopicIdPartition]) -> list[TopicPartition]:
     return [TopicPartition(topic_id=topic_id, partitions=indexes) for topic_id, indexes in by_topic(partitions).items()]
 
 
-def read_partitions(topics: Iterable[TopicPartition | TopicPartitionsInfo]) -> frozenset[Partition]:
+def read_partitions(topics: Iterable[TopicPartition | TopicPartitionsInfo]) -> frozenset[TopicIdPartition]:
     return frozenset((topic.topic_id, index) for topic in topics for index in topic.partitions)

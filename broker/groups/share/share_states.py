@@ -16,13 +16,13 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from millstream.broker.coordination import Reply
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.groups.share.group import ShareGroup
 from millstream.broker.share_coordinator import NO_START_OFFSET, ShareStateClient, ShareSummary
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 class _Change:
     """The share states to change, and the epoch that new ones get."""
 
-    partitions: frozenset[Partition]
+    partitions: frozenset[TopicIdPartition]
     epoch: int
 
 
@@ -56,8 +56,8 @@ class GroupShareStates:
         return lock
 
     async def summarize(
-        self, group_id: str, partitions: Collection[Partition] | None
-    ) -> Mapping[Partition, ShareSummary]:
+        self, group_id: str, partitions: Collection[TopicIdPartition] | None
+    ) -> Mapping[TopicIdPartition, ShareSummary]:
         """The progress of the group in these partitions, or in all. Leaves out partitions that it has never read.
 
         Raises KafkaError."""
@@ -66,7 +66,7 @@ class GroupShareStates:
             group = shard.groups.get(group_id)
             decision.reply(reply, group.states.initialized if isinstance(group, ShareGroup) else frozenset())
 
-        initialized: frozenset[Partition] = await self._runtime.ask_about(group_id, rule)
+        initialized: frozenset[TopicIdPartition] = await self._runtime.ask_about(group_id, rule)
         chosen = initialized if partitions is None else initialized.intersection(partitions)
         return await self._client.summarize(group_id, chosen) if chosen else {}
 
@@ -116,8 +116,8 @@ class GroupShareStates:
             await self.create_missing(group_id)
 
     async def set_start_offsets(
-        self, group_id: str, start_offsets: Mapping[Partition, int]
-    ) -> Mapping[Partition, ErrorCode]:
+        self, group_id: str, start_offsets: Mapping[TopicIdPartition, int]
+    ) -> Mapping[TopicIdPartition, ErrorCode]:
         """Forget the progress in these partitions, and start at the given offsets. Creates the group if necessary.
 
         The partitions exist. Raises KafkaError, also if the group has members."""
@@ -139,15 +139,15 @@ class GroupShareStates:
             return results
 
     async def _initialize(
-        self, group_id: str, start_offsets: Mapping[Partition, int], epoch: int
-    ) -> Mapping[Partition, ErrorCode]:
+        self, group_id: str, start_offsets: Mapping[TopicIdPartition, int], epoch: int
+    ) -> Mapping[TopicIdPartition, ErrorCode]:
         results = await self._client.initialize(group_id, start_offsets, epoch)
         if errors := [ErrorCode(code).name for code in results.values() if code]:
             codes = ", ".join(sorted(set(errors)))
             logger.warning("share group %s: %d partitions have no share state yet (%s)", group_id, len(errors), codes)
         return results
 
-    async def _finish_initializing(self, group_id: str, initialized: Collection[Partition]) -> None:
+    async def _finish_initializing(self, group_id: str, initialized: Collection[TopicIdPartition]) -> None:
         """Record that the share states of these partitions now exist. The next heartbeat assigns the partitions."""
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
@@ -196,7 +196,7 @@ class GroupShareStates:
             group = _find_empty(shard.groups, group_id)
             decision.reply(reply, _begin_deleting(group, topic_ids, decision))
 
-        partitions: frozenset[Partition] = await self._runtime.ask_about(group_id, begin)
+        partitions: frozenset[TopicIdPartition] = await self._runtime.ask_about(group_id, begin)
         if not partitions:
             return {}
         results = dict.fromkeys((topic_id for topic_id, _ in partitions), ErrorCode.NONE)
@@ -233,7 +233,7 @@ def _find_empty(groups: Mapping[str, Group], group_id: str) -> ShareGroup:
     return group
 
 
-def _begin_replacing(group: ShareGroup, partitions: Collection[Partition], decision: GroupDecision) -> None:
+def _begin_replacing(group: ShareGroup, partitions: Collection[TopicIdPartition], decision: GroupDecision) -> None:
     topics = group.cluster_topics()
     ids = {topic_id for topic_id, _ in partitions}
     names = {topic.topic_id: name for name, topic in topics.items() if topic.topic_id in ids}
@@ -246,7 +246,7 @@ def _begin_replacing(group: ShareGroup, partitions: Collection[Partition], decis
 
 def _begin_deleting(
     group: ShareGroup, topic_ids: Collection[bytes] | None, decision: GroupDecision
-) -> frozenset[Partition]:
+) -> frozenset[TopicIdPartition]:
     """Returns the partitions whose share states must be deleted. Topics without a state are ignored."""
     topics = group.cluster_topics()
     states = group.states.without_deleted_topics(topics)

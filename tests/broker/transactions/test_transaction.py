@@ -10,14 +10,8 @@ import pytest
 
 from millstream.broker.transactions import transaction as rules
 from millstream.broker.transactions.records import TransactionRecord, decode_record, encode_record
-from millstream.broker.transactions.transaction import (
-    PRODUCER_EPOCH_MAX,
-    V1,
-    V2,
-    Partition,
-    Transaction,
-    TransactionState,
-)
+from millstream.broker.transactions.transaction import PRODUCER_EPOCH_MAX, V1, V2, Transaction, TransactionState
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 EMPTY, ONGOING = TransactionState.EMPTY, TransactionState.ONGOING
@@ -34,7 +28,7 @@ def in_state(state: TransactionState, epoch: int = EPOCH) -> Transaction:
 
 
 def add(
-    transaction: Transaction | None, producer_id: int = ID, epoch: int = EPOCH, partition: Partition = PARTITION
+    transaction: Transaction | None, producer_id: int = ID, epoch: int = EPOCH, partition: TopicPartition = PARTITION
 ) -> Transaction | None:
     return rules.add_partitions(transaction, producer_id, epoch, [partition], NOW_MS, client_version=V1)
 

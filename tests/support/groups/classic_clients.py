@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from millstream.broker.groups.common.records import Partition, by_topic
+from millstream.broker.groups.common.records import by_topic
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.consumer_protocol import (
     ConsumerProtocolAssignment,
@@ -35,9 +36,9 @@ class ClassicClient:
         self.instance = instance
         self.member_id = ""
         self.generation = -1
-        self.owned: frozenset[Partition] = frozenset()
+        self.owned: frozenset[TopicIdPartition] = frozenset()
         # As in `HeartbeatClient`. A consumer with this protocol stops reading before it sends a request.
-        self.giving_up: frozenset[Partition] = frozenset()
+        self.giving_up: frozenset[TopicIdPartition] = frozenset()
         self.must_join = True
         self._joining: Asked | None = None
         self._syncing: Asked | None = None
@@ -100,7 +101,7 @@ class ClassicClient:
         if code:
             self._handle(code)
             return code
-        assigned: set[Partition] = set()
+        assigned: set[TopicIdPartition] = set()
         for topic in decode_embedded(ConsumerProtocolAssignment, asked.response.assignment).assigned_partitions:
             known = self.world.topics.get(topic.topic)
             if known is not None:
@@ -151,7 +152,7 @@ class ClassicClient:
             assigned[min(subscribers, key=lambda member_id: len(assigned[member_id]))].add((name, index))
         return {member_id: _encoded(partitions) for member_id, partitions in assigned.items()}
 
-    def _named(self, partitions: Iterable[Partition]) -> list[TopicPartition]:
+    def _named(self, partitions: Iterable[TopicIdPartition]) -> list[TopicPartition]:
         names = {self.world.topics[name].topic_id: name for name in self.topics if name in self.world.topics}
         return [
             TopicPartition(topic=names[topic_id], partitions=indexes)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.share.group import ShareGroup
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.share_groups import ShareGroupHeartbeatRequest
 from support.groups.world import Asked, GroupWorld
@@ -30,7 +30,7 @@ class ShareMember:
         self.topics = list(topics)
         self.group = group
         self.epoch = JOIN
-        self.assigned: frozenset[Partition] = frozenset()
+        self.assigned: frozenset[TopicIdPartition] = frozenset()
 
     def send(self, epoch: int | None = None, topics: Sequence[str] | None = None) -> Asked:
         asked = self.begin(epoch, topics)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from millstream.broker.groups.common.records import Partition
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode
 
 
@@ -25,14 +25,14 @@ class MemoryShareStates:
     are created for the partition indexes in `unavailable`, as if their coordinator were down."""
 
     def __init__(self) -> None:
-        self.states: dict[tuple[str, Partition], tuple[int, int]] = {}
+        self.states: dict[tuple[str, TopicIdPartition], tuple[int, int]] = {}
         self.error = ErrorCode.NONE
         self.unavailable: set[int] = set()
         self.paused: asyncio.Event | None = None
 
     async def initialize(
-        self, group_id: str, start_offsets: Mapping[Partition, int], state_epoch: int
-    ) -> Mapping[Partition, ErrorCode]:
+        self, group_id: str, start_offsets: Mapping[TopicIdPartition, int], state_epoch: int
+    ) -> Mapping[TopicIdPartition, ErrorCode]:
         await self._wait()
         results = dict.fromkeys(start_offsets, self.error)
         for partition, start_offset in start_offsets.items():
@@ -42,14 +42,18 @@ class MemoryShareStates:
                 self.states[group_id, partition] = (state_epoch, start_offset)
         return results
 
-    async def delete(self, group_id: str, partitions: Collection[Partition]) -> Mapping[Partition, ErrorCode]:
+    async def delete(
+        self, group_id: str, partitions: Collection[TopicIdPartition]
+    ) -> Mapping[TopicIdPartition, ErrorCode]:
         await self._wait()
         for partition in partitions:
             if not self.error:
                 self.states.pop((group_id, partition), None)
         return dict.fromkeys(partitions, self.error)
 
-    async def summarize(self, group_id: str, partitions: Collection[Partition]) -> Mapping[Partition, Summary]:
+    async def summarize(
+        self, group_id: str, partitions: Collection[TopicIdPartition]
+    ) -> Mapping[TopicIdPartition, Summary]:
         await self._wait()
         return {partition: Summary(start_offset=self.states[group_id, partition][1]) for partition in partitions}
 
@@ -61,5 +65,5 @@ class MemoryShareStates:
         if self.paused is not None:
             await self.paused.wait()
 
-    def partitions_of(self, group_id: str) -> set[Partition]:
+    def partitions_of(self, group_id: str) -> set[TopicIdPartition]:
         return {partition for owner, partition in self.states if owner == group_id}

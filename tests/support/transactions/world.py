@@ -14,9 +14,10 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.metadata import TRANSACTION_VERSION, MetadataImage, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
-from millstream.broker.transactions import V1, V2, Partition, Transaction, TransactionCoordinator
+from millstream.broker.transactions import V1, V2, Transaction, TransactionCoordinator
 from millstream.broker.transactions.markers import Lane
 from millstream.broker.transactions.records import TransactionRecord, encode_record
+from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.transactions import (
     InitProducerIdRequest,
@@ -43,13 +44,13 @@ class Leaders:
     def __init__(self) -> None:
         self.down: set[int] = set()
         self.silent: set[int] = set()
-        self.errors: dict[Partition, ErrorCode] = {}
-        self.stuck: set[Partition] = set()
+        self.errors: dict[TopicPartition, ErrorCode] = {}
+        self.stuck: set[TopicPartition] = set()
         self._released: list[asyncio.Future[None]] = []
         self._stuck_here: list[Callable[[], None]] = []
         self.requests = 0
         # For each partition: producer id, epoch, whether committed, and coordinator epoch of every marker.
-        self.markers: dict[Partition, list[tuple[int, int, bool, int]]] = {}
+        self.markers: dict[TopicPartition, list[tuple[int, int, bool, int]]] = {}
 
     def release(self) -> None:
         self.stuck.clear()
@@ -90,8 +91,8 @@ class Leaders:
     def write(
         self,
         marker: WritableTxnMarker,
-        partitions: Iterable[Partition],
-        on_written: Callable[[Partition, ErrorCode], None],
+        partitions: Iterable[TopicPartition],
+        on_written: Callable[[TopicPartition, ErrorCode], None],
     ) -> None:
         for partition in partitions:
             if partition in self.stuck:
@@ -100,11 +101,14 @@ class Leaders:
                 self._write_and_report(marker, partition, on_written)
 
     def _write_and_report(
-        self, marker: WritableTxnMarker, partition: Partition, on_written: Callable[[Partition, ErrorCode], None]
+        self,
+        marker: WritableTxnMarker,
+        partition: TopicPartition,
+        on_written: Callable[[TopicPartition, ErrorCode], None],
     ) -> None:
         on_written(partition, self._write(marker, partition))
 
-    def _write(self, marker: WritableTxnMarker, partition: Partition) -> ErrorCode:
+    def _write(self, marker: WritableTxnMarker, partition: TopicPartition) -> ErrorCode:
         code = self.errors.get(partition, ErrorCode.NONE)
         if code is ErrorCode.NONE:
             self.markers.setdefault(partition, []).append(

@@ -10,7 +10,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from millstream.broker.event_loop.slices import finish
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.consumer.assignment import (
     ASSIGNORS,
     Assignment,
@@ -18,6 +17,7 @@ from millstream.broker.groups.consumer.assignment import (
     assign_ranges,
     assign_uniformly,
 )
+from millstream.protocol import TopicIdPartition
 
 # Results of Apache Kafka 4.3.1: partitions of each topic, members, and what each member gets. `A:1,2` subscribes to the
 # topics 1 and 2, other members to all; `<…>` is the assignment until now, `[z]` an instance id. `1:0,2` are the
@@ -62,13 +62,15 @@ def topic(name: str) -> bytes:
     return int(name).to_bytes(16, "big")
 
 
-def partitions(text: str) -> frozenset[Partition]:
+def partitions(text: str) -> frozenset[TopicIdPartition]:
     """`1:0,2 2:1`: partitions of the topics 1 and 2."""
     pairs = [one.split(":") for one in text.split() if one != "-"]
     return frozenset((topic(name), int(index)) for name, indexes in pairs for index in indexes.split(","))
 
 
-def read_case(line: str) -> tuple[dict[bytes, int], list[Subscriber], dict[str, frozenset[Partition]], Assignment]:
+def read_case(
+    line: str,
+) -> tuple[dict[bytes, int], list[Subscriber], dict[str, frozenset[TopicIdPartition]], Assignment]:
     topics, members, *expected = line.split("|")
     counts = {topic(name): int(count) for name, count in (one.split("=") for one in topics.split())}
     subscribers, current = [], {}

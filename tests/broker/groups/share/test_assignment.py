@@ -9,12 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from millstream.broker.event_loop.slices import finish
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.share.assignment import assign_simply
+from millstream.protocol import TopicIdPartition
 
 T1, T2, T3 = (bytes([number]) * 16 for number in (1, 2, 3))
 TOPICS = {"1": T1, "2": T2, "3": T3}
-Assignment = dict[str, frozenset[Partition]]
+Assignment = dict[str, frozenset[TopicIdPartition]]
 
 # Partitions of each topic, members with the topics that they subscribe to, and how many partitions each member gets.
 # The numbers are those of Apache Kafka 4.3.
@@ -31,7 +31,7 @@ CASES = [
 ]
 
 
-def partitions(counts: dict[bytes, int]) -> frozenset[Partition]:
+def partitions(counts: dict[bytes, int]) -> frozenset[TopicIdPartition]:
     return frozenset((topic_id, index) for topic_id, count in counts.items() for index in range(count))
 
 

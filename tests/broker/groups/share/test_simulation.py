@@ -21,8 +21,8 @@ from support.groups.random_group import CLIENTS_MAX, GROUP, RandomGroup
 from support.groups.share_members import JOIN, ShareMember
 
 from millstream.broker.groups.common.group import AssignedGroup
-from millstream.broker.groups.common.records import Partition
 from millstream.broker.groups.share.group import ShareGroup
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 SEEDS = 30
@@ -148,7 +148,7 @@ class Scenario(RandomGroup):
         assert {member.member_id: member.assigned for member in self.clients} == {
             name: member.assigned.keys() for name, member in group.members.items()
         }
-        read = frozenset[Partition]().union(*(member.assigned for member in self.clients))
+        read = frozenset[TopicIdPartition]().union(*(member.assigned for member in self.clients))
         topics = [self.world.topics[name] for name in group.subscribed_topics() if name in self.world.topics]
         assert read == {(topic.topic_id, index) for topic in topics for index in range(len(topic.partitions))}
 
