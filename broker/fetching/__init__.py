@@ -1,12 +1,19 @@
 """Fetching: fetch sessions, collecting records, and waiting for them."""
 
-from millstream.broker.fetching.collector import Collector, FetchLimits, FetchWait, replica_selector
+from millstream.broker.fetching.collector import (
+    RECORD_BATCH_MIN_VERSION,
+    Collector,
+    FetchLimits,
+    FetchWait,
+    replica_selector,
+)
 from millstream.broker.fetching.remote_fetch import RemoteFetch
 from millstream.broker.fetching.replica_sessions import Follower, ReplicaSessions
 from millstream.broker.fetching.sessions import NO_SESSION, FetchSession, FetchSessions, FetchTarget
 
 __all__ = [
     "NO_SESSION",
+    "RECORD_BATCH_MIN_VERSION",
     "Collector",
     "FetchLimits",
     "FetchSession",

@@ -26,14 +26,14 @@ from millstream.protocol.messages.group_records import (
 from millstream.protocol.primitives import ZERO_UUID
 from millstream.protocol.versioned import decode_body, decode_versioned, encode_prefixed, encode_versioned, read_prefix
 
-LEGACY_OFFSET_KEY = 0
-OFFSET_KEY = 1
-GROUP_KEY = 2
+LEGACY_OFFSET_KEY_TYPE = 0
+OFFSET_KEY_TYPE = 1
+GROUP_METADATA_KEY_TYPE = 2
 
 _OFFSET_VERSION = 3
 _OFFSET_VERSION_WITH_EXPIRY = 1
 _OFFSET_VERSION_WITH_TOPIC_ID = 4
-_GROUP_VERSION = 3
+_GROUP_METADATA_VERSION = 3
 _KEY_VERSION = 0
 
 
@@ -64,10 +64,10 @@ def encode_record(record: GroupLogRecord) -> tuple[bytes, bytes | None]:
     if isinstance(record, PartRecord):
         return encode_part(record)
     if isinstance(record, GroupRecord):
-        key = encode_prefixed(GROUP_KEY, GroupMetadataKey(group=record.group_id), _KEY_VERSION)
-        return key, None if record.value is None else encode_versioned(record.value, _GROUP_VERSION)
+        key = encode_prefixed(GROUP_METADATA_KEY_TYPE, GroupMetadataKey(group=record.group_id), _KEY_VERSION)
+        return key, None if record.value is None else encode_versioned(record.value, _GROUP_METADATA_VERSION)
     offset_key = OffsetCommitKey(group=record.group_id, topic=record.topic, partition=record.partition)
-    key = encode_prefixed(OFFSET_KEY, offset_key, _KEY_VERSION)
+    key = encode_prefixed(OFFSET_KEY_TYPE, offset_key, _KEY_VERSION)
     return key, None if record.value is None else encode_versioned(record.value, _offset_version(record.value))
 
 
@@ -76,11 +76,11 @@ def decode_record(key: bytes, value: bytes | None) -> GroupLogRecord | None:
 
     Returns None for unknown record types. Raises ProtocolError, also for a version that a newer Kafka wrote."""
     kind = read_prefix(key)
-    if kind in (LEGACY_OFFSET_KEY, OFFSET_KEY):
+    if kind in (LEGACY_OFFSET_KEY_TYPE, OFFSET_KEY_TYPE):
         offset_key = decode_body(OffsetCommitKey, _KEY_VERSION, key)
         committed = None if value is None else decode_versioned(OffsetCommitValue, value)
         return OffsetRecord(offset_key.group, offset_key.topic, offset_key.partition, committed)
-    if kind == GROUP_KEY:
+    if kind == GROUP_METADATA_KEY_TYPE:
         metadata = None if value is None else decode_versioned(GroupMetadataValue, value)
         return GroupRecord(decode_body(GroupMetadataKey, _KEY_VERSION, key).group, metadata)
     return decode_part(kind, key, value)

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.security import DELETE_GROUP
 from millstream.broker.services import Services
 from millstream.broker.services.access import split
 from millstream.protocol.messages.groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
-
-DELETE_GROUP = Permission(Resource.GROUP, Operation.DELETE)
 
 
 async def handle(services: Services, context: RequestContext, request: DeleteGroupsRequest) -> DeleteGroupsResponse:

@@ -27,7 +27,7 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopicResult,
 )
 
-DELETE_TOPIC = Permission(Resource.TOPIC, Operation.DELETE)
+DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
 # Partitions that are handled together. They share commits, and block the event loop for a few milliseconds.
 PARTITIONS_AT_ONCE = 100
 
@@ -69,7 +69,7 @@ async def _partition(
 ) -> DeleteRecordsPartitionResult:
     result = DeleteRecordsPartitionResult(partition_index=requested.partition_index, low_watermark=-1)
     try:
-        require(services, context, DELETE_TOPIC, topic)
+        require(services, context, DELETE_RECORDS, topic)
         if is_internal(topic):
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic} is an internal topic")
         partition = find_by_name(services, topic, requested.partition_index)

@@ -34,6 +34,7 @@ from typing import Any
 from millstream.broker.event_loop.slices import Slices, Steps, finish
 from millstream.broker.fetching import (
     NO_SESSION,
+    RECORD_BATCH_MIN_VERSION,
     Collector,
     FetchLimits,
     FetchSession,
@@ -60,7 +61,6 @@ from millstream.protocol.messages.fetch import (
     PartitionData,
 )
 
-RECORD_BATCH_MIN_VERSION = 4
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
 # Requests for more partitions, or for old record formats, are handled in slices.

@@ -17,13 +17,12 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID, Operation, Permission, Resource
 from millstream.broker.services import Services
 from millstream.broker.services.access import require, require_for_any
+from millstream.broker.transactions import NO_PRODUCER_EPOCH, NO_PRODUCER_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse
 
 # The permission that an idempotent producer needs, for at least one topic.
 WRITE_IDEMPOTENTLY = Permission(Resource.TOPIC, Operation.WRITE, or_on_cluster=Operation.IDEMPOTENT_WRITE)
-NO_PRODUCER_ID = -1
-NO_PRODUCER_EPOCH = -1
 
 
 async def handle(services: Services, context: RequestContext, request: InitProducerIdRequest) -> InitProducerIdResponse:

@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.request import RequestContext
-from millstream.broker.security import READ_TOPIC, Operation, Permission, Resource
+from millstream.broker.security import DELETE_GROUP, READ_TOPIC
 from millstream.broker.services import Services
 from millstream.broker.services.access import check, require
 from millstream.protocol.errors import ErrorCode
@@ -20,7 +20,6 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteResponseTopic,
 )
 
-DELETE_GROUP = Permission(Resource.GROUP, Operation.DELETE)
 # Larger requests are split, because each part blocks the event loop.
 PARTITIONS_AT_ONCE = 500
 

@@ -26,7 +26,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader
 
 # Limit of the producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
-PRODUCERS_MAX = 10_000
+REFUSED_PRODUCERS_MAX = 10_000
 
 
 class FirstBatches:
@@ -62,7 +62,7 @@ class FirstBatches:
         Its later batches must wait for it."""
         sequence, sequences = header.base_sequence, self._sequences_of(header)
         lowest = min(sequences.start, sequence) if sequences else sequence
-        if header.producer_id not in self._refused and len(self._refused) >= PRODUCERS_MAX:
+        if header.producer_id not in self._refused and len(self._refused) >= REFUSED_PRODUCERS_MAX:
             del self._refused[next(iter(self._refused))]
         self._refused[header.producer_id] = header.producer_epoch, range(lowest, sequence + 1)
 

@@ -33,11 +33,10 @@ from typing import Any
 
 from millstream.broker.config import BrokerConfig, effective_topic_configs
 from millstream.broker.config.log_settings import RECORD_BYTES_MAX
+from millstream.broker.config.tiering_settings import AS_TOTAL
 from millstream.protocol.records import PLAIN_BATCH_BYTES_MAX, Compression
 
 LONG_MAX = 2**63 - 1
-# As local.retention.ms or local.retention.bytes: the same limit as retention.ms or retention.bytes.
-AS_TOTAL = -2
 
 
 @dataclass(frozen=True)

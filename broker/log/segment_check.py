@@ -33,7 +33,14 @@ from millstream.broker.log.reading import ReadResult
 from millstream.broker.log.segment import Damage, Segment
 from millstream.checksum import crc32c
 from millstream.protocol.errors import KafkaError
-from millstream.protocol.records import LOG_OVERHEAD, RECORD_BATCH_HEADER_SIZE, BatchHeader, peek_batch_header
+from millstream.protocol.records import (
+    CHECKED_FROM,
+    LOG_OVERHEAD,
+    MAGIC_POSITION,
+    RECORD_BATCH_HEADER_SIZE,
+    BatchHeader,
+    peek_batch_header,
+)
 from millstream.wal import CorruptionError, StorageError
 
 # The limits of one step. A step holds the GIL for less than a millisecond.
@@ -45,8 +52,6 @@ PAGE_BYTES = 4096
 # How many batches with an unexpected leader epoch one read checks. With more, the expectation is wrong.
 DOUBTED_MAX = 4
 
-MAGIC_POSITION = 16
-CHECKED_FROM = 21
 
 _unpack_unchecked = Struct(">qii7xi").unpack_from  # base offset, length, leader epoch, last offset delta
 

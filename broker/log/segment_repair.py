@@ -31,13 +31,13 @@ from millstream.broker.log.segment import (
     Segment,
     scan_headers,
 )
-from millstream.broker.log.segment_check import CHECKED_FROM, ExpectedSegment, SegmentCheck, read_or_zeros
+from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, read_or_zeros
 from millstream.checksum import crc32c
-from millstream.protocol.records import BatchHeader, empty_batch, iterate_batches
+from millstream.protocol.records import CHECKED_FROM, BatchHeader, empty_batch, iterate_batches
 from millstream.wal import CorruptionError, StorageError
 
 # Intact bytes are copied in parts of this size.
-COPY_BYTES = 4 * 1024 * 1024
+PART_BYTES = 4 * 1024 * 1024
 # A repair leaves this much space to the appends of clients.
 FREE_BYTES_KEPT = 4 * FREE_BYTES_MIN
 
@@ -65,7 +65,7 @@ class NewSegment:
 
     def copy(self, position: int, end: int) -> int:
         """Copy a part of these bytes of the old file. Returns the position of the next part."""
-        length = min(COPY_BYTES, end - position)
+        length = min(PART_BYTES, end - position)
         self.append([read_or_zeros(self.disk, self.old.log_path, length, position)])
         return position + length
 
@@ -92,10 +92,6 @@ class NewSegment:
             for each in found
         )
         return found if found and is_inside else known
-
-    def rewind(self, size_bytes: int) -> None:
-        self.disk.truncate(self._path, size_bytes)
-        self.size_bytes = size_bytes
 
     def finish(self, aborted: Sequence[AbortedTransaction]) -> None:
         """Check the file, index it, and make it durable. Raises CorruptionError if it is damaged, too."""

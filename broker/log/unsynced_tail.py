@@ -33,7 +33,7 @@ from millstream.broker.log.segment import (
     verified_batches,
 )
 from millstream.broker.log.segment_check import is_one_header_byte_damaged
-from millstream.protocol.records import BatchHeader
+from millstream.protocol.records import MAGIC_POSITION, BatchHeader
 from millstream.wal import CorruptionError, StorageError
 
 logger = logging.getLogger(__name__)
@@ -54,8 +54,7 @@ SET_ASIDE_SUFFIX = ".set-aside"
 # The end of a damaged segment is searched for valid batches, and copied, up to this size.
 SET_ASIDE_BYTES_MAX = 64 * 1024 * 1024
 
-# Position and value of the byte in a batch that tells its format.
-_MAGIC_POSITION = 16
+# The value of the byte in a batch that tells its format.
 _MAGIC = b"\x02"
 
 
@@ -329,11 +328,11 @@ class UnsyncedTail:
 def _find_valid_batch(disk: Disk, path: str, position: int, end: int, end_offset: int) -> tuple[int, int] | None:
     """Returns (position, base offset) of the first valid batch in this part of a segment that begins with an invalid
     one, or None. Its offset is above `end_offset`."""
-    while position + _MAGIC_POSITION < end:
+    while position + MAGIC_POSITION < end:
         chunk = disk.pread(path, min(VERIFY_CHUNK_BYTES, end - position), position)
-        at = chunk.find(_MAGIC, _MAGIC_POSITION)
+        at = chunk.find(_MAGIC, MAGIC_POSITION)
         while at >= 0:
-            start = at - _MAGIC_POSITION
+            start = at - MAGIC_POSITION
             offset = int.from_bytes(chunk[start : start + 8], "big")
             # Comparing the offset first saves the checksum of nearly all other places with this byte.
             if end_offset < offset <= end_offset + RELATIVE_OFFSET_MAX and any(
@@ -341,7 +340,7 @@ def _find_valid_batch(disk: Disk, path: str, position: int, end: int, end_offset
             ):
                 return position + start, offset
             at = chunk.find(_MAGIC, at + 1)
-        position += max(1, len(chunk) - _MAGIC_POSITION)
+        position += max(1, len(chunk) - MAGIC_POSITION)
     return None
 
 

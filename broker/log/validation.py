@@ -15,6 +15,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 from millstream.broker.log.disk import Buffer
+from millstream.broker.log.indexes import NO_TIMESTAMP
 from millstream.broker.log.log_config import LONG_MAX, LogConfig
 from millstream.checksum import crc32c
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -46,9 +47,8 @@ from millstream.protocol.records import (
 # Limit for stored batches and batches of the broker itself.
 DECOMPRESSED_BYTES_MAX = 1024 * 1024 * 1024
 
-NO_TIMESTAMP = -1
 
-_NOT_PLAIN = TRANSACTIONAL_BIT | CONTROL_BIT
+_TRANSACTION_BITS = TRANSACTIONAL_BIT | CONTROL_BIT
 
 
 class AppendOrigin(IntEnum):
@@ -130,7 +130,7 @@ def validate(
     if crc32c(memoryview(records)[21:]) != crc:
         verify_crc(records, 0, header)
     if origin is AppendOrigin.CLIENT:
-        if attributes & _NOT_PLAIN or base_offset or producer_id >= 0 > sequence:
+        if attributes & _TRANSACTION_BITS or base_offset or producer_id >= 0 > sequence:
             _check_client_attributes(header)
     elif attributes & CONTROL_BIT:
         return records, header, -1

@@ -7,7 +7,14 @@ from millstream.broker.transactions.broker_channel import BrokerChannel
 from millstream.broker.transactions.coordinator import DescribedTransaction, TransactionCoordinator
 from millstream.broker.transactions.marker_writer import MarkerWriter
 from millstream.broker.transactions.records import dump_record
-from millstream.broker.transactions.transaction import V1, V2, Transaction, TransactionState
+from millstream.broker.transactions.transaction import (
+    NO_PRODUCER_EPOCH,
+    NO_PRODUCER_ID,
+    V1,
+    V2,
+    Transaction,
+    TransactionState,
+)
 from millstream.broker.transactions.verification import (
     PartitionKey,
     TransactionVerifier,
@@ -16,6 +23,8 @@ from millstream.broker.transactions.verification import (
 )
 
 __all__ = [
+    "NO_PRODUCER_EPOCH",
+    "NO_PRODUCER_ID",
     "V1",
     "V2",
     "BrokerChannel",

@@ -30,8 +30,10 @@ from __future__ import annotations
 
 from millstream.protocol.primitives import Buffer
 from millstream.protocol.records.batch import (
+    CHECKED_FROM,
     CONTROL_BIT,
     LOG_OVERHEAD,
+    MAGIC_POSITION,
     RECORD_BATCH_HEADER_SIZE,
     TRANSACTIONAL_BIT,
     BatchHeader,
@@ -73,11 +75,13 @@ from millstream.protocol.records.plain_batch import (
 from millstream.protocol.records.record import Header, Outline, Record
 
 __all__ = [
+    "CHECKED_FROM",
     "CHOSEN_PRODUCER_ID_MIN",
     "CONTROL_BIT",
     "COPIED_BYTES_MAX",
     "HEADERS_MAX",
     "LOG_OVERHEAD",
+    "MAGIC_POSITION",
     "MESSAGES_MAX",
     "PLAIN_BATCH_BYTES_MAX",
     "PLAIN_BATCH_BYTES_MIN",
