@@ -109,13 +109,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     here = Path(__file__).parent
     for item in items:
         folder = item.path.relative_to(here).parts[0]
-        if folder in EXHAUSTIVE_FOLDERS or item.get_closest_marker("toolchain") or item.get_closest_marker("timing"):
-            item.add_marker(pytest.mark.exhaustive)
+        marks = {mark.name for mark in item.iter_markers()}
         if (
-            folder in SLOW_FOLDERS
-            or FIXTURES_WITH_PROCESSES.intersection(getattr(item, "fixturenames", ()))
-            or item.get_closest_marker("exhaustive")
+            folder in EXHAUSTIVE_FOLDERS
+            or marks & {"exhaustive", "toolchain", "timing"}
+            or ("mostly_exhaustive" in marks and "essential" not in marks)
         ):
+            item.add_marker(pytest.mark.exhaustive)
+            item.add_marker(pytest.mark.slow)
+        elif folder in SLOW_FOLDERS or FIXTURES_WITH_PROCESSES.intersection(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
 
 
