@@ -12,6 +12,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.share_groups import share_offsets
@@ -93,6 +94,7 @@ def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millst
     deadline = time.monotonic() + DEADLINE_S
     while not (letters := cluster.records("dlq.photos")):
         assert time.monotonic() < deadline
+        pause()
     assert [letter.value for letter in letters] == [b"broken"]
 
 
@@ -180,7 +182,7 @@ def test_failed_job_comes_again_at_once_after_a_redrive(cluster: millstream.Clus
     deliver(producer(cluster.bootstrap, compression_type="lz4"), kind, [job])
     work(cluster, kind, 1, AcknowledgeType.REJECT)
     while not cluster.records(f"dlq.{kind}"):
-        pass  # The dead letter is written after the acknowledgement.
+        pause()  # The dead letter is written after the acknowledgement.
 
     assert run(["groups", "redrive", kind, "--execute"]) == 0
 

@@ -14,6 +14,7 @@ from moto.server import ThreadedMotoServer
 from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
+from support.waiting import pause
 
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -90,6 +91,7 @@ def test_clients_read_all_records_also_after_the_broker_was_killed(
     deadline = time.monotonic() + DEADLINE_S
     while (local_start := earliest_local(broker, topic)) < len(committed):
         assert time.monotonic() < deadline, broker.log_text()
+        pause()
 
     assert run(["topics", "describe", topic, "--json", "-b", broker.bootstrap]) == 0
     [partition] = json.loads(capsys.readouterr().out)[0]["partitions"]

@@ -10,6 +10,7 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
+from support.waiting import pause
 
 from millstream.broker.client.connection import Connection
 from millstream.broker.tools.cli.app import run
@@ -72,6 +73,7 @@ class Growing:
         deadline = time.monotonic() + PATIENCE_S
         while (replicas := self.replicas(asked)) != expected:
             assert time.monotonic() < deadline, f"node {asked} still has {replicas}, not {expected}"
+            pause()
 
     def reassign(self, asked: int, targets: dict[int, list[int] | None]) -> list[ErrorCode]:
         partitions = [
@@ -89,6 +91,7 @@ class Growing:
         request = replicas.ListPartitionReassignmentsRequest(topics=None)
         while moving := connection.send(request, replicas.ListPartitionReassignmentsResponse).topics:
             assert time.monotonic() < deadline, moving
+            pause()
 
     def quorum(self, asked: int) -> quorum.DescribeQuorumResponsePartitionData:
         partition = quorum.DescribeQuorumRequestPartitionData(partition_index=0)

@@ -12,6 +12,7 @@ from support.processes.cluster_process import ClusterProcess
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 from support.processes.secure_broker import write_certificate
+from support.waiting import pause
 
 from millstream.broker.security import PlainClient
 from millstream.protocol import ApiKey, ErrorCode
@@ -38,7 +39,7 @@ def controllers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[int, 
         for address in addresses.values():
             with RawClient(address) as client:
                 while client.call(DescribeQuorumRequest(topics=[]), version=0).error_code:
-                    pass  # each request waits for a leader
+                    pause()  # each request waits for a leader
         yield addresses
     finally:
         cluster.__exit__()

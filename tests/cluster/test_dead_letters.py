@@ -14,6 +14,7 @@ from support.processes.confluent import create_topic, deliver, producer
 from support.processes.raw_client import RawClient
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
+from support.waiting import pause
 
 import millstream
 from millstream.broker.tools.cli.app import run
@@ -140,7 +141,7 @@ def test_operator_learns_why_dead_letters_are_not_written(
 
     create_queue(cluster, topic)
     while letters(cluster, topic) != [0]:
-        pass
+        pause()
     run(["groups", "describe", "-b", cluster.bootstrap, topic, "--json"])
     [described] = json.loads(capsys.readouterr().out)
     assert described["offsets"][0]["waiting_dead_letters"] == 0

@@ -7,6 +7,7 @@ import urllib.request
 import pytest
 from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.records import delete_records
@@ -75,6 +76,7 @@ def wait_for(read, expected):
     deadline = time.monotonic() + DEADLINE_S
     while (found := read()) != expected:
         assert time.monotonic() < deadline, found
+        pause()
 
 
 def test_next_leader_reports_deleted_jobs_and_counts_delayed_ones_although_nobody_asks(cluster):

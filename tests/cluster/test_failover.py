@@ -10,6 +10,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.faults.cluster_scenario import PROGRESS_TIMEOUT_S, create_topic, loaded
 from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
+from support.waiting import pause
 
 
 @pytest.fixture(scope="module")
@@ -40,6 +41,7 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_
             deadline = time.monotonic() + PROGRESS_TIMEOUT_S
             while victim in {leader for leader, _ in others_leaders(cluster, load.topic, victim).values()}:
                 assert time.monotonic() < deadline, f"{victim} still leads"
+                pause()
             load.progress(while_a_node_is_unresponsive=True)
         load.progress()
         wait_until_all_in_sync(cluster, load.topic)
@@ -54,6 +56,7 @@ def test_paused_controller_is_replaced_and_can_return(cluster: ClusterProcess, t
         deadline = time.monotonic() + PROGRESS_TIMEOUT_S
         while paused in {leader for leader, _ in others_leaders(cluster, topic, paused).values()}:
             assert time.monotonic() < deadline, f"{paused} still leads"
+            pause()
         create_with_two_replicas(witness, f"{topic}-while-paused")
     create_with_two_replicas(cluster.client_ports[paused], f"{topic}-afterwards")
     cluster.wait_until_joined()

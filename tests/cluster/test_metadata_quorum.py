@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 from support.processes.cluster_process import ClusterProcess
+from support.waiting import pause
 
 from millstream.broker.client.connection import Connection
 from millstream.protocol import ErrorCode
@@ -63,6 +64,7 @@ def wait_until_led_without(connection: Connection, topic: str, gone: int) -> Met
         if all(partition.leader_id not in (-1, gone) for partition in found.partitions):
             return found
         assert time.monotonic() < deadline, f"node {gone} still leads: {found}"
+        pause()
 
 
 def test_topic_is_visible_at_once_on_the_node_that_created_it(cluster: ClusterProcess) -> None:

@@ -15,6 +15,7 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
 from support.processes.confluent import deliver, producer, read_partition
+from support.waiting import pause
 
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.reassignments import reassign
@@ -157,7 +158,7 @@ def test_planned_replicas_are_applied_from_a_file(millstream: Run, tmp_path: Pat
     file.write_text(json.dumps(millstream("partitions", "plan", "planned", "--to", "1,2", "--json")))
     millstream("partitions", "apply", str(file), "--throttle", "100000000")
     while "in progress" in (status := millstream("partitions", "status", str(file))):
-        pass  # polls until the test's timeout
+        pause()  # polls until the test's timeout
     assert status.count("is completed.") == 4
     assert sorted(replicas(millstream, "planned")) == [[1], [1], [2], [2]]
     assert "throttled" not in millstream("configs", "describe", "broker", "1")
@@ -177,7 +178,7 @@ def test_file_of_kafkas_tool_for_the_way_back_is_applied(
     file.write_text(json.dumps({"version": 1, "partitions": moves}))
     millstream("partitions", "apply", str(file))
     while "in progress" in millstream("partitions", "status", str(file)):
-        pass  # polls until the test's timeout
+        pause()  # polls until the test's timeout
     assert replicas(millstream, "back") == [[2, 3]]
 
     refused = millstream("partitions", "apply", _edited(file, directories[0], "/other"), code=1)

@@ -16,7 +16,7 @@ from support.faults.wire import PRODUCE_VERSION, Wire, produce_request
 from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess
 from support.processes.cluster_process import ClusterProcess
-from support.waiting import wait_until
+from support.waiting import pause, wait_until
 
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
@@ -56,6 +56,7 @@ def stored(cluster: ClusterProcess, node_id: int, topic: str) -> list[bytes | No
     with Wire(cluster.nodes[node_id].bootstrap) as wire:
         while not (found := records_of(wire.fetch(topic).records or b"")):
             assert time.monotonic() < deadline, f"node {node_id} returns no records"
+            pause()
     return [record.value for record in found]
 
 
@@ -88,6 +89,7 @@ def wait_for_voters(cluster: ClusterProcess, *, other_than: bytes = bytes(16)) -
         if len(found) == 3 and bytes(16) not in found.values() and found[VICTIM] != other_than:
             return found
         assert time.monotonic() < deadline, found
+        pause()
 
 
 def take_disk(cluster: ClusterProcess) -> Path:
@@ -130,6 +132,7 @@ def test_last_in_sync_replica_does_not_lead_until_its_disk_is_back(cluster: Clus
     deadline = time.monotonic() + PATIENCE_S
     while leader_and_isr(cluster, "only-here")[0] != VICTIM:
         assert time.monotonic() < deadline, leader_and_isr(cluster, "only-here")
+        pause()
     assert stored(cluster, VICTIM, "only-here") == [b"acknowledged"]
 
 
@@ -141,7 +144,7 @@ def lose_last_in_sync(cluster: ClusterProcess) -> Path:
     wait_until_in_sync(cluster, "t", VICTIM, OTHER)
     cluster.nodes[OTHER].kill()
     while produce(cluster, VICTIM, "t", b"newer") is not ErrorCode.NONE:
-        pass  # the in-sync set shrinks a moment later
+        pause()  # the in-sync set shrinks a moment later
     victim = cluster.nodes[VICTIM]
     victim.kill()
     kept = victim.directory / "kept"
@@ -186,12 +189,14 @@ def test_voter_gets_its_vote_back_when_its_volume_was_mounted_late(cluster: Clus
     deadline = time.monotonic() + PATIENCE_S
     while not any(own := voters(cluster)[VICTIM]):  # a new cluster first has no directory ids
         assert time.monotonic() < deadline
+        pause()
     node.kill()
     volume = node.data_directory.with_name("volume")
     node.data_directory.rename(volume)
     node.start()
     while voters(cluster).get(VICTIM) in (None, own):
         assert time.monotonic() < deadline, voters(cluster)
+        pause()
     node.kill()
     shutil.rmtree(node.data_directory)
     volume.rename(node.data_directory)
@@ -200,6 +205,7 @@ def test_voter_gets_its_vote_back_when_its_volume_was_mounted_late(cluster: Clus
 
     while voters(cluster).get(VICTIM) != own:
         assert time.monotonic() < deadline, voters(cluster)
+        pause()
 
 
 def test_voter_does_not_start_when_only_its_metadata_log_is_missing(cluster: ClusterProcess) -> None:
@@ -233,6 +239,7 @@ def test_node_without_metadata_joins_its_cluster_and_keeps_its_partitions(cluste
     deadline = time.monotonic() + PATIENCE_S
     while voters(cluster).keys() != cluster.nodes.keys():
         assert time.monotonic() < deadline, voters(cluster)
+        pause()
     # The cluster cannot know that this is the former disk, so an operator has to accept it.
     assert leader_and_isr(cluster, "only-here")[0] == -1
     accept = ["partitions", "elect-leaders", "only-here:0", "--unclean", "--yes"]
@@ -252,6 +259,7 @@ def produce_to_leader(cluster: ClusterProcess, topic: str, value: bytes) -> None
                 error = produce(cluster, leader, topic, value)
             except ConnectionRefusedError:
                 leader = -1  # it was killed, and the controller has not noticed yet
+        pause()
 
 
 def kill_at_once(cluster: ClusterProcess) -> None:
@@ -282,6 +290,7 @@ def wait_until_listening(port: int) -> None:
             if client.connect_ex(("127.0.0.1", port)) == 0:
                 return
         assert time.monotonic() < deadline, port
+        pause()
 
 
 @pytest.mark.exhaustive

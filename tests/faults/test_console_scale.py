@@ -10,6 +10,7 @@ import pytest
 from support.cpu_time import quiet_s
 from support.faults.measured_node import MeasuredNode, measured_node
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 from millstream.protocol import encode
 from millstream.protocol.api_keys import ApiKey
@@ -70,7 +71,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MeasuredNode]:
             topics = [CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in names]
             assert not client.call(CreateTopicsRequest(topics=topics), version=7).topics[0].error_code
         while client.call(_commit(0), version=VERSION).topics[0].partitions[0].error_code:
-            pass  # the coordinators are loading
+            pause()  # the coordinators are loading
         for start in range(0, COUNT, SENT_TOGETHER):
             for number in range(start, start + SENT_TOGETHER):
                 client.send_bytes(ApiKey.OFFSET_COMMIT, VERSION, encode(_commit(number), VERSION))

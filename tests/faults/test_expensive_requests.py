@@ -19,6 +19,7 @@ from support.faults.measured_node import MeasuredLoop, MeasuredNode, measured_no
 from support.log import batch
 from support.processes.metadata_node import MetadataNode
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 from millstream.broker.controller import NewTopic
 from millstream.broker.controller.topic_results import PARTITIONS_PER_REQUEST_MAX
@@ -183,7 +184,7 @@ def node_with_groups(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Measu
         for number in range(GROUPS):
             commit = OffsetCommitRequest(group_id=f"group-{number}", topics=topics)
             while client.call(commit, version=8).topics[0].partitions[0].error_code:
-                pass  # the coordinators are loading
+                pause()  # the coordinators are loading
         node.longest_iteration_of_page_s("/metrics?partitions=false")  # imports what the first page needs
         yield node
 

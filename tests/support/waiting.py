@@ -17,5 +17,10 @@ def wait_until(condition: Callable[[], T], what: str = "") -> T:
     deadline = time.monotonic() + DEADLINE_S
     while not (found := condition()):
         assert time.monotonic() < deadline, f"not within {DEADLINE_S:.0f} s: {what or condition}"
-        time.sleep(PAUSE_S)
+        pause()
     return found
+
+
+def pause() -> None:
+    """Call this between two attempts. A loop without it takes the CPU from the process that it waits for."""
+    time.sleep(PAUSE_S)

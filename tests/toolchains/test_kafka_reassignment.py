@@ -13,6 +13,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders
 from support.toolchains.kafka_tools import Finished, KafkaTools
+from support.waiting import pause
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 Tool = Callable[..., Finished]
@@ -81,6 +82,7 @@ def test_throttled_reassignment_completes_and_its_throttle_is_removed(
 
     while set(leaders(cluster, filled)[0][1]) != {2, 3}:
         assert time.monotonic() < began_s + TIMEOUT_S
+        pause()
     # RATE limits the total bytes that broker 1 sends to both followers. Each follower may have started one more fetch
     # below the limit. So the reassignment cannot be faster than this on any computer.
     sent_bytes = 2 * RECORDS * RECORD_BYTES

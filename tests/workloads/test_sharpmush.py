@@ -14,6 +14,7 @@ from kafka import KafkaConsumer, TopicPartition
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, deliver, read_partition, take
 from support.processes.confluent_admin import refusal
+from support.waiting import pause
 
 MESSAGE_BYTES_MAX = 6 * 1024 * 1024
 PRODUCER: dict[str, Any] = {
@@ -115,6 +116,7 @@ def test_topic_is_created_when_a_consumer_with_auto_creation_subscribes(
         polling = pool.submit(reader.poll, timeout_ms=1000 * DEADLINE_S)
         while topic not in admin.list_topics(timeout=DEADLINE_S).topics:
             assert time.monotonic() < deadline
+            pause()
         deliver(producer, topic, [{"value": b"first"}])
         found = polling.result()
 

@@ -17,6 +17,7 @@ from support.log.batches import batch
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient, produce_request
+from support.waiting import pause
 
 from millstream.broker.handlers import APIS, CONTROLLER_APIS
 from millstream.broker.network import Api
@@ -428,7 +429,7 @@ def test_client_that_may_only_describe_a_topic_learns_that_there_is_nothing_to_d
 def with_coordinator(secured: Secured, group: str) -> None:
     secured.grant(Resource.GROUP, group, Operation.READ)
     while secured.admin.call(FindCoordinatorRequest(key=group), version=3).error_code:
-        pass
+        pause()
 
 
 def streams_join(group: str, *subtopologies: Any) -> StreamsGroupHeartbeatRequest:
@@ -485,7 +486,7 @@ def test_regular_expression_matches_a_topic_soon_after_the_permission_is_granted
 
     request.member_epoch = joined.member_epoch
     while not (assigned := client.call(request, version=1).assignment.topic_partitions):
-        pass
+        pause()
     assert [each.topic_id for each in assigned] == [topic_id]
 
 

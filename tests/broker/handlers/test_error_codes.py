@@ -7,6 +7,7 @@ from support.log import batch, records_of
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import create_topic
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
@@ -40,7 +41,7 @@ def create(client: RawClient, topic: str) -> None:
 
 def make_internal_topic(client: RawClient) -> None:
     while client.call(FindCoordinatorRequest(key="group"), version=2).error_code != ErrorCode.NONE:
-        pass
+        pause()
 
 
 def test_produce_to_an_internal_topic_is_refused(broker: BrokerProcess) -> None:

@@ -10,6 +10,7 @@ from support.log import batch
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import create_topic
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 from millstream.broker.coordination import TransactionalProducer, partition_for
 from millstream.protocol.errors import ErrorCode
@@ -55,7 +56,7 @@ class Client(RawClient):
     def call_when_ready(self, request: Any, *, version: int) -> Any:
         """Repeat a request while the coordinator is being created or completes the previous transaction."""
         while (response := self.call(request, version=version)).error_code in LOADING:
-            pass
+            pause()
         return response
 
     def init(self, key_types: Iterable[int] = (0, 1)) -> TransactionalProducer:

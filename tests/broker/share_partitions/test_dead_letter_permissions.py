@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.broker_process import BrokerProcess
+from support.waiting import pause
 
 from millstream.broker.tools.cli.app import run
 
@@ -81,4 +82,4 @@ def test_dead_letter_is_written_although_the_worker_may_not_write_it(
     worker.close()
 
     while not re.search("Offset rejected", call("admin", "groups", "redrive", "workers", "--json")):
-        pass  # The broker writes it after it has answered the worker.
+        pause()  # The broker writes it after it has answered the worker.

@@ -11,6 +11,7 @@ import pytest
 from support.log import records_of
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Leader, Member, values_of
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -40,7 +41,7 @@ class Jobs:
         cluster.create_topic(topic)
         self.leader = Leader(cluster.bootstrap, topic, topic)
         while self.leader.initialize(0) is not ErrorCode.NONE:
-            pass  # The coordinator does not know the topic yet.
+            pause()  # The coordinator does not know the topic yet.
         assert run(["groups", "reset-offsets", topic, "--share", "-t", topic, "--to-earliest", "--execute"]) == 0
         configure_group(cluster.bootstrap, topic, share_delivery_delay_enable="true")
         self.member = Member(cluster.bootstrap, topic, "m1", topic)

@@ -15,6 +15,7 @@ from support.processes.settings import change_settings
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Batches, Leader, Member
 from support.toolchains.plain_kafka import PlainKafka
+from support.waiting import pause
 
 from millstream.broker.metadata import SHARE_VERSION, FeatureLevelRecord
 from millstream.broker.metadata.records import FORMAT_VERSION, encode_entry
@@ -71,7 +72,7 @@ class Jobs:
         create_topic(broker.bootstrap, topic, partition + 1)
         self.leader = Leader(broker.bootstrap, topic, topic)
         while self.leader.initialize(0, partition=partition) is not ErrorCode.NONE:
-            pass  # The coordinator does not know the topic yet.
+            pause()  # The coordinator does not know the topic yet.
         self.configure(errors_deadletterqueue_topic_name=self.queue, errors_deadletterqueue_copy_record_enable="true")
         self.member = self.join("m1")
 
@@ -95,7 +96,7 @@ class Jobs:
     def letters(self, count: int, partition: int = 0) -> list[Letter]:
         """Waits until a partition of the queue has `count` dead letters."""
         while len(records := records_of(self.leader.fetch(self.queue, 0, partition=partition).records or b"")) < count:
-            pass
+            pause()
         return [self._letter(each) for each in records]
 
     def _letter(self, record: Record) -> Letter:

@@ -21,6 +21,7 @@ from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequ
 from millstream.wal import Filesystem, OsFilesystem
 from support.cpu_time import quiet_s
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 
 class MeasuredLoop(asyncio.SelectorEventLoop):
@@ -82,7 +83,7 @@ class MeasuredNode:
         request = FindCoordinatorRequest(key="group")
         with RawClient(self.bootstrap) as client:
             while client.call(request, version=3).error_code:
-                pass
+                pause()
 
     def create_topics(self, count: int) -> None:
         topics = [CreatableTopic(name=f"topic-{i}", num_partitions=1, replication_factor=1) for i in range(count)]

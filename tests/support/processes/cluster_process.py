@@ -94,6 +94,7 @@ class ClusterProcess:
                 # controller has applied.
                 while client.call(DescribeQuorumRequest(topics=[]), version=0).error_code:
                     assert time.monotonic() < deadline, f"there is no controller\n{self.log_text()[-4000:]}"
+                    time.sleep(POLL_S)  # polls another process
 
     def _running(self) -> list[int]:
         return [node_id for node_id, node in self.nodes.items() if node.is_running and node_id not in self._paused]

@@ -9,6 +9,7 @@ from confluent_kafka.admin import AdminClient
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from support.processes.cluster_process import ClusterProcess
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 TIMEOUT_S = 60.0
 
@@ -19,7 +20,7 @@ def wait_for_coordinators(bootstrap: str) -> None:
         for key_type in (0, 1):
             request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=["any"])
             while client.call(request, version=4).coordinators[0].error_code:
-                pass  # the test's timeout ends it
+                pause()  # the test's timeout ends it
 
 
 def leaders(cluster: ClusterProcess, topic: str) -> dict[int, tuple[int, set[int]]]:
@@ -35,3 +36,4 @@ def wait_until_all_in_sync(cluster: ClusterProcess, topic: str) -> None:
     deadline = time.monotonic() + TIMEOUT_S
     while any(isr != set(cluster.nodes) for _, isr in leaders(cluster, topic).values()):
         assert time.monotonic() < deadline, f"not all in sync: {leaders(cluster, topic)}\n{cluster.log_text()[-4000:]}"
+        pause()

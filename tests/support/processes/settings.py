@@ -15,6 +15,7 @@ from millstream.protocol.messages.configs import (
     IncrementalAlterConfigsRequest,
 )
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 DEADLINE_S = 60.0
 
@@ -38,3 +39,4 @@ def change_settings(
         if {config.name: config.value for config in result.configs} == settings:
             return
         assert time.monotonic() < deadline_s, result
+        pause()

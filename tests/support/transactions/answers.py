@@ -39,6 +39,7 @@ from millstream.protocol.messages.transactions import (
 )
 from support.log import batch
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 BUSY = (
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -164,6 +165,7 @@ class TransactionalId:
                 assert code is ErrorCode.NONE, code.name
                 return pair
             assert time.monotonic() < deadline, f"the coordinator still answers {code.name}"
+            pause()
 
     def settled(self, state: str = "") -> tuple[str, Pair]:
         """State and producer, when all markers are written."""
@@ -174,6 +176,7 @@ class TransactionalId:
             if not found.transaction_state.startswith("Prepare") and state in ("", found.transaction_state):
                 return found.transaction_state, Pair(found.producer_id, found.producer_epoch)
             assert time.monotonic() < deadline, f"the transaction is still in {found.transaction_state}"
+            pause()
 
     def bring_into(self, state: str, *, is_v2: bool) -> Pair:
         """Returns the present producer. Its epoch is at least 2, so that there are older ones."""
@@ -268,7 +271,7 @@ class Answers:
         for key_type in (0, 1):
             request = FindCoordinatorRequest(key=self._topic, key_type=key_type)
             while client.call(request, version=3).error_code:
-                pass
+                pause()
 
     def _new_id(self, client: RawClient) -> TransactionalId:
         return TransactionalId(client, self._topic, self._topic_id)

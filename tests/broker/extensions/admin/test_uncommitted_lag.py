@@ -10,6 +10,7 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.console_client import ConsoleClient, console_url
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -118,3 +119,4 @@ def test_share_group_that_has_not_read_yet_lags_if_it_begins_at_the_first_record
     deadline_s = time.monotonic() + DEADLINE_S
     while (lags := lags_everywhere(cluster, console, "unstarted", capfd)) != dict.fromkeys(lags, RECORDS):
         assert time.monotonic() < deadline_s, lags  # each node learns the setting by itself
+        pause()

@@ -16,6 +16,7 @@ from support.groups.streams import send_when_loaded, subtopology, topology
 from support.network.http_exchange import exchange
 from support.processes.console_client import ConsoleClient, console_url
 from support.processes.raw_client import RawClient
+from support.waiting import pause
 
 import millstream
 from millstream.broker.extensions.console.messages.condition import Condition, Place
@@ -142,7 +143,7 @@ def test_group_of_a_kafka_streams_application_has_members(cluster: millstream.Cl
     finding = FindCoordinatorRequest(key_type=0, coordinator_keys=["application"])
     with RawClient(cluster.bootstrap.partition(",")[0]) as client:
         while (found := client.call(finding, version=4).coordinators[0]).error_code:
-            pass  # until __consumer_offsets exists
+            pause()  # until __consumer_offsets exists
     joining = StreamsGroupHeartbeatRequest(
         group_id="application",
         member_id="instance",

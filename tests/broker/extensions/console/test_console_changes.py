@@ -10,6 +10,7 @@ from http.client import HTTPResponse
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.console_client import ConsoleClient
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -283,7 +284,7 @@ def test_reading_counts_towards_the_quota_of_the_visitor(cluster: millstream.Clu
     console.change("/access/quotas", user="ANONYMOUS", quota="consumer_byte_rate", value=1)
     # This node receives the quota a moment later. One response is allowed then, whatever its size is.
     while not (notes := console.view("/topics/metered")["notes"]):
-        pass
+        pause()
     console.change("/access/quotas", user="ANONYMOUS", quota="consumer_byte_rate", value="")
 
     assert "quota" in notes[0]
@@ -303,7 +304,7 @@ def test_transactions_are_listed(cluster: millstream.Cluster, console: ConsoleCl
     assert transactions["bookkeeping"]["started_ms"]
     producer.commit_transaction(TIMEOUT_S)
     while (ended := console.view("/transactions?filter=KEEP")["transactions"][0])["state"] != "CompleteCommit":
-        pass
+        pause()
     assert ended["started_ms"] is None
     assert console.view("/transactions?filter=other")["transactions"] == []
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
+from support import waiting
 from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
@@ -76,16 +77,16 @@ def test_mirror_is_shown_paused_and_resumed(tmp_path: Path) -> None:
             return partition["state"], partition.get("end_offset", -1)
 
         while state() != ("MIRRORING", 1):
-            pass
+            waiting.pause()
         assert "orders" in console.page("/mirrors/main")
         plan = console.view("/mirrors/main/change?action=pause")
         assert (plan["refusals"], plan["concerned"]) == ([], ["orders"])
         console.change("/mirrors/main", action="pause")
         while state()[0] != "PAUSED":
-            pass
+            waiting.pause()
         console.change("/mirrors/main", action="resume", topics="orders")
         while state()[0] != "MIRRORING":
-            pass
+            waiting.pause()
         assert "action must be one of" in console.refusal("/mirrors/main", {"action": "x"})[1]
         for action in ("promote", "failover", "recover"):
             assert "type its name: main" in console.refusal("/mirrors/main", {"action": action})[1]

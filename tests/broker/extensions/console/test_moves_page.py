@@ -8,6 +8,7 @@ import time
 import pytest
 from confluent_kafka import Producer
 from support.processes.console_client import ConsoleClient
+from support.waiting import pause
 
 import millstream
 
@@ -24,7 +25,7 @@ def test_replicas_move_as_the_preview_says(cluster: millstream.Cluster, console:
     replicas = {"moved": {str(move["partition"]): move["after"] for move in plan["moves"]}}
     assert console.change("/moves", replicas=json.dumps(replicas)) == "/moves"
     while console.view("/moves")["moving"]:
-        pass
+        pause()
     partitions = console.view("/topics/moved")["partitions"]
     assert [sorted(each["replicas"]) for each in partitions] == [[2, 3], [2, 3]]
     # An old preview does not take replicas away, and one partition does not hide the others.

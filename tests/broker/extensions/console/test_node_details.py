@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 from support.processes.console_client import ConsoleClient
+from support.waiting import pause
 
 import millstream
 
@@ -44,12 +45,12 @@ def test_setting_is_changed_for_one_node_and_for_all(console: ConsoleClient) -> 
     console.change("/nodes/1/settings", name=name, value=30_000, **{"for": "all"})
     # The nodes learn it one after the other.
     while [setting(console, node, name)["value"] for node in (1, 2, 3)] != ["30000", "20000", "30000"]:
-        pass
+        pause()
     assert setting(console, 2, name)["source"] == "broker, at run time"
     console.change("/nodes/2/settings", name=name, value="")
     console.change("/nodes/2/settings", name=name, value="", **{"for": "all"})
     while setting(console, 2, name)["is_changed"]:
-        pass
+        pause()
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import json
 
 import pytest
 from confluent_kafka import Producer, ShareConsumer
+from support import waiting
 from support.processes.confluent import deliver, producer
 from support.processes.console_client import ConsoleClient
 from support.processes.share_consumers import configure_group
@@ -52,7 +53,7 @@ def test_queue_shows_its_jobs_and_gives_failed_ones_back(cluster: millstream.Clu
     setting = "errors.deadletterqueue.topic.name=dlq.work"
     assert run(["configs", "alter", "group", "resizers", "-b", cluster.bootstrap, "--set", setting]) == 0
     while not (failed := console.view(page)["failed"]):
-        pass  # this node has the setting a moment later
+        waiting.pause()  # this node has the setting a moment later
     assert [json.loads(job["value"]["text"]) for job in failed] == [{"job": number} for number in range(3)]
     assert (failed[0]["reason"], failed[0]["deliveries"]) == (REASON, 5)
     assert "Offset &lt;rejected&gt; by client." in console.page(page)
@@ -80,7 +81,7 @@ def test_delayed_jobs_are_shown_without_workers(
     deliver(producer(cluster.bootstrap, compression_type="lz4"), "reminders", jobs)
 
     while (view := console.view("/groups/reminders/queue"))["delayed"] < 6 or view["notes"]:
-        pass  # the nodes have the setting a moment later
+        waiting.pause()  # the nodes have the setting a moment later
 
     assert (view["waiting"], view["delayed"]) == (3, 6)
     assert run(["groups", "describe", "reminders", "-b", cluster.bootstrap]) == 0
@@ -97,7 +98,7 @@ def test_expired_locks_are_shown_until_the_group_gets_a_limit(
     worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "expiring"})
     worker.subscribe(["expiring"])
     while not worker.poll(0.2):
-        pass
+        waiting.pause()
 
     def output(*command: str) -> str:
         run([*command, "-b", cluster.bootstrap])
@@ -115,7 +116,7 @@ def test_expired_locks_are_shown_until_the_group_gets_a_limit(
     finally:
         configure_group(cluster.bootstrap, "expiring", share_member_max_record_locks="1")
     while "Locks of share groups" in output("cluster", "health"):
-        pass  # the leader has the setting a moment later
+        waiting.pause()  # the leader has the setting a moment later
     assert console.view("/groups/expiring/queue")["expired_locks"] == 0
 
 
@@ -127,4 +128,4 @@ def test_queue_is_paused_and_resumed(cluster: millstream.Cluster, console: Conso
     for state in ("true", "false"):
         console.change("/groups/sleepers/pause", paused=state)
         while console.view("/groups/sleepers/queue")["paused"] is not (state == "true"):
-            pass
+            waiting.pause()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import Producer
 from support.processes.console_client import ConsoleClient
+from support.waiting import pause
 
 import millstream
 
@@ -34,7 +35,7 @@ def test_messages_before_an_offset_or_a_time_are_previewed_and_deleted(
     assert "trimmed will lose 4 messages in 1 partition." in console.page(f"{path}?before=offset&offset=4&partition=1")
     assert "type its name" in console.refusal(path, {"offsets": '{"1": 4}', "confirm": "other"})[1]
     while console.view("/topics/trimmed")["summary"]["records"] != 20:
-        pass  # the page may have counted the messages while they were written; the test's timeout is the limit
+        pause()  # the page may have counted the messages while they were written; the test's timeout is the limit
     console.change(path, offsets='{"1": 4}', confirm="trimmed")
 
     lost = console.view(f"{path}?before=time&time=1970-01-01T00:00:07")["lost"]

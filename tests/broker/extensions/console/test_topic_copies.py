@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.console_client import ConsoleClient, console_url
+from support.waiting import pause
 
 import millstream
 
@@ -36,7 +37,7 @@ def test_copy_has_the_settings_and_all_committed_messages(cluster: millstream.Cl
     assert console.change("/topics/original/duplicate", to="duplicate", messages="true") == "/topics/duplicate"
 
     while (page := console.view("/topics/duplicate"))["copying"]["is_running"]:
-        pass
+        pause()
     assert page["copying"]["error"] == ""
     assert page["copying"]["messages"] == 5
     changed = {setting["name"]: setting["value"] for setting in page["settings"] if setting["is_changed"]}
@@ -60,7 +61,7 @@ def test_copy_goes_on_when_messages_are_deleted_meanwhile(cluster: millstream.Cl
     console.change("/topics/short/deletion", offsets='{"1": 1500}', confirm="short")
 
     while (copying := console.view("/topics/short2")["copying"])["is_running"]:
-        pass
+        pause()
     assert copying["error"] == ""
     assert copying["messages"] >= 2_500
 
@@ -89,7 +90,7 @@ def test_copy_has_every_message_once_when_a_node_is_lost_meanwhile() -> None:
         cluster.kill(3)
 
         while (copying := console.view("/topics/duplicate")["copying"])["is_running"]:
-            pass
+            pause()
         assert (copying["error"], copying["messages"]) == ("", count)
         for partition in range(3):
             keys = [key for key, *_ in messages(cluster, "duplicate", partition, count // 3)]

@@ -45,13 +45,15 @@ def target(tmp_path_factory):
 
 @pytest.fixture(params=["in", "out"])
 def mirror(request, source, target, capfd):
-    """Its name is that of the test's topic. `begin` creates it."""
+    """Its name is that of the test's topic. `begin` creates it. It ends with the test, to stop its refreshes."""
     name = f"{request.param}-{request.node.originalname.removeprefix('test_')[:24]}"
     is_incoming = request.param == "in"
     commands = Commands(name, target if is_incoming else source, capfd)
     options = ["--from", source] if is_incoming else ["--to", target]
     commands.begin = lambda: commands.create(*options, f"--set=groups.include={name}.*")
-    return commands
+    yield commands
+    commands.run("failover")
+    assert not commands.run("delete")[0]
 
 
 def finish_jobs(bootstrap, group, topic, answers):

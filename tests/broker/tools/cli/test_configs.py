@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.processes.ports import free_run_of_ports
+from support.waiting import pause
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.config import BrokerConfig
@@ -65,6 +66,7 @@ def test_example_files_start_a_cluster(capsys: pytest.CaptureFixture[str], tmp_p
         deadline = time.monotonic() + WAIT_S
         while brokers_seen_by(first_port) != [1, 2, 3]:
             assert time.monotonic() < deadline, "the nodes did not form one cluster"
+            pause()
     finally:
         for node in nodes:
             node.kill()

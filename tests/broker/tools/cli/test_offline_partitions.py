@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.offsets import commit_offsets
@@ -23,7 +24,7 @@ def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.Capture
         cluster.kill(cluster.leader("orders", 1))
         with connected(cluster.bootstrap) as client:  # to the node that the commands ask, too
             while all(partition.leader_id >= 0 for partition in client.topics(["orders"])[0].partitions):
-                pass  # the test's timeout ends it
+                pause()  # the test's timeout ends it
         capfd.readouterr()
 
         assert run(["groups", "describe", "billing", "--json", *address]) == 0

@@ -17,6 +17,7 @@ import pytest
 from confluent_kafka import Producer
 from support.processes.confluent import consumer, take
 from support.processes.ended import wait_until_ended
+from support.waiting import pause
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -89,10 +90,10 @@ def test_creating_a_topic_waits_for_a_node_that_missed_its_heartbeats(cluster: m
         os.kill(pid, signal.SIGSTOP)
         try:
             while 3 in client.brokers():
-                pass
+                pause()
             creating = pool.submit(cluster.create_topic, topic, replication_factor=2)
             while topic not in {each.name for each in client.topics(None)}:
-                pass
+                pause()
         finally:
             os.kill(pid, signal.SIGCONT)
         creating.result()
