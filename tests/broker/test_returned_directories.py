@@ -56,7 +56,7 @@ def test_directory_that_was_put_back_keeps_its_records(start_broker: StartBroker
     assert b"meanwhile" in (kept / "00000000000000000000.log").read_bytes()
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_old_directory_does_not_lead_when_no_checkpoint_named_the_one_between() -> None:
     """With flush=os, there is no journal either. The replica led, and could acknowledge other records at the same
     offsets."""

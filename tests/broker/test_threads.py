@@ -243,7 +243,7 @@ def test_copy_for_tiered_storage_is_the_same_while_the_log_grows() -> None:
             assert copied.result() == expected
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_reader_of_a_mirror_goes_on_while_its_partitions_change() -> None:
     delivered, partitions = SimpleQueue[Delivery](), range(50)
     limits = FetchLimits(min_bytes=1, partition_bytes=100, response_bytes=100_000, wait_ms=0)
@@ -284,6 +284,7 @@ def test_threads_of_a_mirror_share_its_rate() -> None:
     assert pace.pause_s + time.monotonic() - began_s >= 40 * ROUNDS
 
 
+@pytest.mark.exhaustive
 def test_threads_connect_with_one_tls_context_while_the_certificate_is_renewed() -> None:
     """The threads of a mirror share the context of its settings."""
     authority, client = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -19,6 +19,7 @@ from aiokafka.errors import (
     OffsetOutOfRangeError,
     UnknownTopicOrPartitionError,
 )
+from support.exhaustive import mostly_exhaustive
 from support.processes.broker_process import BrokerProcess
 
 CODECS = [None, "gzip", "snappy", "lz4", "zstd"]
@@ -58,7 +59,7 @@ async def take(consumer: Any, count: int) -> list[Any]:
     return [await asyncio.wait_for(consumer.getone(), DEADLINE_S) for _ in range(count)]
 
 
-@pytest.mark.parametrize("acks", [0, 1, "all"])
+@pytest.mark.parametrize("acks", mostly_exhaustive(["all", 0, 1]))
 @pytest.mark.parametrize("codec", CODECS)
 @with_event_loop
 async def test_records_can_be_read_with_every_codec_and_acks(
@@ -78,7 +79,7 @@ async def test_records_can_be_read_with_every_codec_and_acks(
     assert [record.value for record in records] == values
 
 
-@pytest.mark.parametrize("codec", CODECS)
+@pytest.mark.parametrize("codec", mostly_exhaustive(CODECS))
 @with_event_loop
 async def test_idempotent_producer_stores_each_record_once_and_in_order(
     broker: BrokerProcess, topic: str, codec: str | None

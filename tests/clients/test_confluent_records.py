@@ -103,7 +103,7 @@ def test_producer_timestamps_are_preserved(broker: BrokerProcess, topic: str) ->
     assert [record.timestamp() for record in records] == [(TIMESTAMP_CREATE_TIME, stamp) for stamp in timestamps]
 
 
-@pytest.mark.parametrize("codec", CODECS)
+@pytest.mark.parametrize("codec", mostly_exhaustive(CODECS))
 def test_timestamp_is_the_brokers_when_the_topic_uses_log_append_time(
     broker: BrokerProcess, topic: str, codec: str
 ) -> None:

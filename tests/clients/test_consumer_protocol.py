@@ -14,6 +14,8 @@ from support.processes.group_members import Members
 
 from millstream.broker.tools.cli.app import run
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 PROTOCOL = {"group_protocol": "consumer"}
 CLASSIC = {"group_protocol": "classic"}
 COOPERATIVE = {**CLASSIC, "partition_assignment_strategy": "cooperative-sticky"}
@@ -27,6 +29,7 @@ def members(broker: BrokerProcess, topic: str) -> Iterator[Members]:
         yield group
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("assignor", mostly_exhaustive(["uniform", "range"]))
 def test_partitions_are_distributed_evenly_when_members_join_and_leave(members: Members, assignor: str) -> None:
     members.join("a", group_remote_assignor=assignor)
@@ -54,6 +57,7 @@ def test_static_member_gets_its_partitions_back_when_it_returns(members: Members
     assert members.generation() == epoch
 
 
+@pytest.mark.essential
 def test_group_follows_a_regular_expression_and_new_partitions(members: Members, broker: BrokerProcess) -> None:
     topic, members.topic = members.topic, f"^{members.topic}.*"
     members.join("a")
@@ -65,6 +69,7 @@ def test_group_follows_a_regular_expression_and_new_partitions(members: Members,
     members.until(lambda: members.cover(8))
 
 
+@pytest.mark.essential
 def test_describe_groups_returns_the_members(members: Members, broker: BrokerProcess) -> None:
     members.join("a")
     members.join("b")
@@ -94,6 +99,7 @@ def test_command_line_shows_the_protocol_of_each_member_of_a_mixed_group(
     assert {(row[-3], row[-1]) for row in rows[2:]} == {("new", "consumer"), ("old", "classic")}
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("first", "second"), mostly_exhaustive([(CLASSIC, PROTOCOL), (PROTOCOL, CLASSIC), (COOPERATIVE, PROTOCOL)])
 )

@@ -21,6 +21,8 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.processes.group_members import Members
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 StartBroker = Callable[..., BrokerProcess]
 GROUP_MEMBER_PROCESS = Path(__file__).parent.parent / "support" / "processes" / "group_member_process.py"
 # Short sessions, so that the coordinator notices a dead member soon.
@@ -52,6 +54,7 @@ def member_process(bootstrap: str, group: str, **settings: object) -> Iterator[l
             process.kill()
 
 
+@pytest.mark.essential
 def test_partitions_are_reassigned_when_their_member_is_killed(limited_broker: BrokerProcess, topic: str) -> None:
     create_topic(limited_broker.bootstrap, topic, 6)
     with Members(limited_broker.bootstrap, topic, topic, **SHORT) as members:
@@ -132,6 +135,7 @@ def test_members_are_assigned_together_when_they_join_within_the_initial_delay(
         assert members.shares() == [2, 2, 2]
 
 
+@pytest.mark.essential
 def test_join_fails_when_the_group_is_full(limited_broker: BrokerProcess, topic: str) -> None:
     create_topic(limited_broker.bootstrap, topic, 6)
     with Members(limited_broker.bootstrap, topic, topic) as members:
@@ -146,6 +150,7 @@ def test_join_fails_when_the_group_is_full(limited_broker: BrokerProcess, topic:
         assert third.partitions == set()
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("session_timeout_ms", [400, 70_000])
 def test_join_fails_when_the_session_timeout_is_out_of_bounds(
     limited_broker: BrokerProcess, topic: str, session_timeout_ms: int
@@ -159,7 +164,6 @@ def test_join_fails_when_the_session_timeout_is_out_of_bounds(
         assert member.errors[0].code() == KafkaError.INVALID_SESSION_TIMEOUT
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("how", "assignor"), mostly_exhaustive([("kill -9", "cooperative-sticky"), ("clean", "roundrobin")])
 )

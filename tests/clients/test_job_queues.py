@@ -21,6 +21,8 @@ from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol.errors import ErrorCode
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "queues.md"
 DEADLINE_S = 60
 HOUR_MS = 3_600_000
@@ -62,6 +64,7 @@ class AllDone(Exception):
     pass
 
 
+@pytest.mark.essential
 def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millstream.Cluster, tmp_path: Path) -> None:
     setup, program = re.findall(r"```(?:python|yaml)?\n(.*?)```", GUIDE.read_text(), re.DOTALL)[:2]
     (tmp_path / "queue.yaml").write_text(setup)
@@ -106,6 +109,7 @@ def test_new_worker_gets_few_jobs_and_more_when_it_is_fast(cluster: millstream.C
     assert list(map(len, work(cluster, "starting", 150))) == [10, 20, 40, 80]
 
 
+@pytest.mark.essential
 def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: millstream.Cluster) -> None:
     cluster.create_topic("limited", partitions=3)
     configure_group(cluster.bootstrap, "limited", share_auto_offset_reset="earliest", share_member_max_record_locks="4")
@@ -130,6 +134,7 @@ def test_fetch_of_a_member_at_its_limit_does_not_delay_its_acknowledgement(clust
         assert member.acknowledge(0, 0, ACCEPT) is ErrorCode.NONE
 
 
+@pytest.mark.essential
 def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -> None:
     cluster.create_topic("growing", partitions=1)
     assert run(["groups", "reset-offsets", "growing", "--share", "-t", "growing", "--to-latest", "--execute"]) == 0
@@ -139,6 +144,7 @@ def test_jobs_in_an_added_partition_are_delivered(cluster: millstream.Cluster) -
     assert sorted(value for poll in work(cluster, "growing", 2) for value in poll) == [b"0", b"1"]
 
 
+@pytest.mark.essential
 def test_jobs_of_a_new_group_are_counted_before_one_is_finished(cluster: millstream.Cluster) -> None:
     cluster.produce("untouched", [b"a", b"b", b"c"])
     configure_group(cluster.bootstrap, "untouched", share_auto_offset_reset="earliest", share_delivery_pause="true")

@@ -223,6 +223,7 @@ class CountRecords(SilentObserver):
         self.records += second.records
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("client", mostly_exhaustive(["raw", "librdkafka"]))
 @pytest.mark.parametrize(
     ("mode", "protocol"), mostly_exhaustive([("produce", "SSL"), ("round-trip", "SASL_SSL"), ("consume", "SSL")])

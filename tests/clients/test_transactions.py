@@ -81,6 +81,7 @@ def test_replaced_producer_is_fenced(broker: BrokerProcess, topic: str) -> None:
     assert committed_values(broker, topic) == [b"successor"]
 
 
+@pytest.mark.exhaustive
 def test_transaction_is_aborted_after_its_timeout(broker: BrokerProcess, topic: str) -> None:
     client = transactional(broker, topic, transaction_timeout_ms=SHORT_TRANSACTION_MS)
     write(client, topic, b"late")

@@ -9,6 +9,7 @@ import aiokafka
 import confluent_kafka
 import kafka
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.processes.raw_client import RawClient
 
 import millstream
@@ -108,7 +109,7 @@ def expire_producers(cluster, topic):
 
 
 @every_client
-@pytest.mark.parametrize("earlier", [[], [b"earlier"]])
+@pytest.mark.parametrize("earlier", mostly_exhaustive([[], [b"earlier"]]))
 def test_records_arrive_in_order_when_the_first_batch_is_refused(cluster, topic, client, earlier):
     cluster.create_topic(topic)
     cluster.produce(topic, earlier)
@@ -129,7 +130,7 @@ def test_batches_that_a_worker_validates_wait_for_the_first_one(cluster, topic):
 
 
 @every_client
-@pytest.mark.parametrize("refusals", [0, 1])
+@pytest.mark.parametrize("refusals", mostly_exhaustive([0, 1]))
 def test_producer_gets_on_when_its_state_has_expired(forgetful, topic, client, refusals):
     forgetful.create_topic(topic)
     with closing(client(forgetful.bootstrap)) as producer:
@@ -152,6 +153,7 @@ def test_producer_gets_on_when_its_topic_was_created_again(cluster, topic, clien
     assert stored(cluster, topic) == VALUES
 
 
+@pytest.mark.exhaustive
 @every_client
 def test_producer_gets_on_when_its_state_has_expired_before_a_restart(forgetful, topic, client):
     forgetful.create_topic(topic)

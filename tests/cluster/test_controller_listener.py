@@ -166,6 +166,7 @@ def roles(tmp_path: Path) -> Iterator[SeparateRoles]:
             node.kill()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("has_logins", [False, True])
 def test_broker_with_acls_joins_controllers_that_are_no_super_users(roles: SeparateRoles, has_logins: bool) -> None:
     if has_logins:

@@ -13,6 +13,8 @@ from support.processes.ports import free_ports
 
 from millstream.broker.tools.cli.app import run
 
+pytestmark = pytest.mark.exhaustive
+
 PATIENCE_S = 60.0
 POLL_S = 0.05
 COPIED = 3

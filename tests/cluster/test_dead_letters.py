@@ -20,6 +20,8 @@ import millstream
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
 
+pytestmark = pytest.mark.exhaustive
+
 ACCEPT, REJECT = 1, 3
 JOBS = 600
 DEADLINE_S = 60.0

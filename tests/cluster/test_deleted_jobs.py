@@ -15,6 +15,8 @@ from millstream.broker.client.share_groups import set_start_offsets, share_offse
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 
+pytestmark = pytest.mark.exhaustive
+
 DEADLINE_S = 60
 
 

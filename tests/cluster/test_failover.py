@@ -12,6 +12,8 @@ from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.waiting import pause
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess]:
@@ -21,6 +23,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess
         yield running
 
 
+@pytest.mark.essential
 def test_no_acknowledged_record_is_lost_when_nodes_are_killed_one_after_the_other(cluster: ClusterProcess) -> None:
     with loaded(cluster.bootstrap) as load:
         for node in cluster.nodes.values():
@@ -31,7 +34,6 @@ def test_no_acknowledged_record_is_lost_when_nodes_are_killed_one_after_the_othe
             wait_until_all_in_sync(cluster, load.topic)
 
 
-@pytest.mark.exhaustive
 def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_its_session(
     cluster: ClusterProcess,
 ) -> None:
@@ -76,7 +78,6 @@ def others_leaders(cluster: ClusterProcess, topic: str, paused: int) -> dict[int
     return {index: (partition.leader, set(partition.isrs)) for index, partition in partitions.items()}
 
 
-@pytest.mark.exhaustive
 def test_no_acknowledged_record_is_lost_during_a_rolling_restart(cluster: ClusterProcess) -> None:
     with loaded(cluster.bootstrap) as load:
         for node in cluster.nodes.values():

@@ -15,6 +15,8 @@ from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
 
+pytestmark = pytest.mark.exhaustive
+
 TIMEOUT_S = 60.0
 POLL_S = 0.02
 RECORD = bytes(500_000)
@@ -85,7 +87,6 @@ def refused_writes(cluster, node):
         return re.findall(r"errors_total\{.*NOT_ENOUGH_REPLICAS.*", response.read().decode())
 
 
-@pytest.mark.exhaustive
 def test_rolling_restart_that_waits_for_safe_to_stop_fails_no_request(cluster):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.create_topics([NewTopic("orders", 6, 3)])["orders"].result()

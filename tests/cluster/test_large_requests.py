@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+import pytest
 from confluent_kafka import KafkaError, Message
 from support.faults.cluster_scenario import create_topic as create_replicated_topic
 from support.processes.broker_process import BrokerProcess, StartBroker
@@ -19,6 +20,8 @@ from support.processes.confluent import DEADLINE_S, create_topic, producer, read
 from millstream.broker.log import journal_entries
 from millstream.broker.tools.cli.app import run
 from millstream.wal import DumpedEntry, OsFilesystem, dump
+
+pytestmark = pytest.mark.exhaustive
 
 TOPIC = "large"
 VALUE_BYTES = 900_000

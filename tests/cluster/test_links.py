@@ -17,6 +17,8 @@ from support.waiting import wait_until
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
+pytestmark = pytest.mark.exhaustive
+
 POLL_S = 0.05
 
 
@@ -55,7 +57,6 @@ def stored(cluster: ProxiedCluster, node_id: int) -> list[bytes | None]:
     return found
 
 
-@pytest.mark.exhaustive
 def test_no_acknowledged_record_is_lost_when_a_leader_is_isolated(cluster: ProxiedCluster) -> None:
     with loaded(cluster.bootstrap) as load:
         cluster.wait_until_applied()

@@ -12,6 +12,8 @@ from support.processes.confluent import deliver, producer, read_partition
 
 from millstream.broker.tools.cli.app import run
 
+pytestmark = pytest.mark.exhaustive
+
 VALUES = [b"%d" % number for number in range(200)]
 
 

@@ -34,6 +34,8 @@ from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 PARTITION = ("orders", 0)
 
 
@@ -91,6 +93,7 @@ def write_transactions(bootstrap: str) -> None:
         client.abort_transaction() if number % 3 == 0 else client.commit_transaction()
 
 
+@pytest.mark.essential
 def test_committed_records_are_equal_when_others_were_aborted(mirrored: Mirrored) -> None:
     write_transactions(mirrored.source)
     mirrored.copy("orders")
@@ -99,6 +102,7 @@ def test_committed_records_are_equal_when_others_were_aborted(mirrored: Mirrored
     assert values(mirrored.target) == expected
 
 
+@pytest.mark.essential
 def test_failover_ends_open_transactions_and_forgets_producers_of_the_source(mirrored: Mirrored) -> None:
     open_one = producer(mirrored.source, transactional_id="open", transaction_timeout_ms=600_000)
     open_one.init_transactions()
@@ -141,6 +145,7 @@ def test_compaction_leaves_the_same_holes(source: millstream.Cluster, mirrored: 
     assert report.offset() >= 100
 
 
+@pytest.mark.essential
 def test_promotion_waits_until_everything_is_copied(mirrored: Mirrored) -> None:
     produce(mirrored.source, 10)
     mirrored.copy("orders")

@@ -16,6 +16,8 @@ from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.controller.mirrors import EPOCH_STEP
 
+pytestmark = pytest.mark.exhaustive
+
 SERVICES = {
     "event-hubs": (EVENT_HUBS, {"topic settings", "acls"}),
     "msk-serverless": (MSK_SERVERLESS, {"topic settings", "acls"}),

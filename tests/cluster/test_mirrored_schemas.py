@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from support.mirrors import Mirrored
 from support.processes.confluent import create_topic
@@ -12,6 +13,8 @@ from support.processes.ports import free_ports
 import millstream
 from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.tools.cli.app import run
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_schemas_are_copied_while_the_nodes_of_the_copy_restart() -> None:

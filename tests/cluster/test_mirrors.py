@@ -17,6 +17,8 @@ import millstream
 from millstream.broker.client.mirrors import AlterMirror
 from millstream.broker.tools.cli.app import run
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 
 
@@ -37,6 +39,7 @@ def mirrored(source: millstream.Cluster, target: millstream.Cluster) -> Mirrored
     return Mirrored(source.bootstrap, target.bootstrap)
 
 
+@pytest.mark.essential
 def test_copy_has_equal_batches_of_all_codecs(mirrored: Mirrored) -> None:
     create_topic(mirrored.source, "orders", partitions=3)
     for codec in CODECS:
@@ -56,6 +59,7 @@ def test_copy_has_equal_batches_of_all_codecs(mirrored: Mirrored) -> None:
         assert copy == stored_batches(mirrored.source, "orders", partition)
 
 
+@pytest.mark.essential
 def test_copy_continues_after_restarts_of_both_sides(
     source: millstream.Cluster, target: millstream.Cluster, mirrored: Mirrored
 ) -> None:
@@ -74,6 +78,7 @@ def test_copy_continues_after_restarts_of_both_sides(
     assert stored_batches(target.bootstrap, "orders") == stored_batches(source.bootstrap, "orders")
 
 
+@pytest.mark.essential
 def test_clients_cannot_write_to_a_copy_until_it_is_promoted(mirrored: Mirrored) -> None:
     deliver(producer(mirrored.source), "orders", [{"value": b"1"}, {"value": b"2"}])
     mirrored.copy("orders")
@@ -154,6 +159,7 @@ def test_failover_during_a_copy_names_the_first_offset_that_is_missing(mirrored:
     assert message == f"orders-0: {count - copied} records of the source are missing, from offset {copied} on"
 
 
+@pytest.mark.essential
 def test_failover_works_when_the_source_is_gone(source: millstream.Cluster, mirrored: Mirrored) -> None:
     deliver(producer(source.bootstrap), "orders", [{"value": b"1"}])
     mirrored.copy("orders")

@@ -24,6 +24,8 @@ from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol.config_numbers import ResourceType
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 TIMEOUT_S = 60.0
 Run = Callable[..., Any]
 
@@ -68,6 +70,7 @@ def replicas(millstream: Run, topic: str) -> list[list[int]]:
     return [partition["replicas"] for partition in described["partitions"]]
 
 
+@pytest.mark.essential
 def test_health_names_the_worst_problem_of_each_partition(cluster: ClusterProcess, millstream: Run) -> None:
     millstream("topics", "create", "three", "--partitions", "1")
     millstream("topics", "create", "two", "--partitions", "1", "-r", "2")
@@ -152,6 +155,7 @@ def test_replicas_are_added_and_a_throttled_move_is_cancelled(cluster: ClusterPr
     assert [len(one) for one in replicas(millstream, "slow")] == [3]
 
 
+@pytest.mark.essential
 def test_planned_replicas_are_applied_from_a_file(millstream: Run, tmp_path: Path) -> None:
     millstream("topics", "create", "planned", "--partitions", "4", "-r", "1")
     file = tmp_path / "plan.json"
@@ -196,6 +200,7 @@ def start_move(cluster: ClusterProcess, topic: str, replicas: list[int]) -> None
         reassign(client, {(topic, 0): replicas})
 
 
+@pytest.mark.essential
 def test_preferred_and_unclean_leaders_are_elected(
     cluster: ClusterProcess, millstream: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -256,6 +261,7 @@ def test_vote_of_the_active_controller_is_taken_and_given_back(millstream: Run) 
     assert sorted(roles.values()) == ["leader", "voter", "voter", "voter"]
 
 
+@pytest.mark.essential
 def test_feature_level_is_changed_only_with_execute(millstream: Run) -> None:
     def level() -> int:
         return next(

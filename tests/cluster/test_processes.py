@@ -27,6 +27,8 @@ from support.waiting import wait_until
 from millstream.broker.platform.cores import usable_cores
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 TOPIC = "orders"
 PARTITIONS = 6
 TIMEOUT_S = 60.0
@@ -101,6 +103,7 @@ def values(service: Service) -> set[bytes]:
     return set(found)
 
 
+@pytest.mark.essential
 @pytest.mark.timeout(300)
 def test_partitions_follow_the_number_of_processes_and_nothing_is_lost(tmp_path: Path) -> None:
     with Service(tmp_path, 1, **{"admin.port": str(free_ports(1)[0])}) as service:
@@ -143,6 +146,7 @@ def is_open(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.essential
 @pytest.mark.timeout(300)
 def test_a_killed_process_starts_again_while_the_others_serve(tmp_path: Path) -> None:
     with Service(tmp_path, 2, **{"admin.port": str(free_ports(1)[0])}) as service:
@@ -256,7 +260,6 @@ def test_a_process_that_hangs_writes_its_stacks_and_is_replaced(tmp_path: Path) 
         wait_until(lambda: 1001 in service.pids())
 
 
-@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_machines_with_several_processes_form_one_cluster_and_replace_each_other(tmp_path: Path) -> None:
     ports = free_ports(3)

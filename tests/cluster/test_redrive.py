@@ -25,6 +25,8 @@ from millstream.protocol.messages.list_offsets import ListOffsetsRequest
 from millstream.protocol.messages.produce import ProduceRequest
 from millstream.protocol.records import Header, Record, build_batch
 
+pytestmark = pytest.mark.exhaustive
+
 GROUP, TOPIC, QUEUE = "workers", "jobs", "dlq.jobs"
 JOBS = 20
 # Later than the jobs.

@@ -15,6 +15,8 @@ import millstream
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.health import HEALTHY, UNHEALTHY, check
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 POLL_S = 0.05
 NUMBERS = [str(number).encode() for number in range(30)]
 SETUP = """\
@@ -49,6 +51,7 @@ def values(cluster, topic):
     return sorted((record.value for record in cluster.records(topic)), key=int)
 
 
+@pytest.mark.essential
 def test_records_are_written_once_and_nodes_restart_while_another_is_down(file, tmp_path):
     (tmp_path / "id.avsc").write_text('"int"')
     file.write_text(SETUP + "schemas: {ids-value: id.avsc}")
@@ -71,7 +74,6 @@ def test_records_are_written_once_and_nodes_restart_while_another_is_down(file, 
         assert values(cluster, "orders") == values(cluster, "single") == NUMBERS
 
 
-@pytest.mark.exhaustive
 def test_new_cluster_is_not_ready_and_says_why_until_its_third_node_comes(file, tmp_path, capfd):
     cluster = ClusterProcess(tmp_path, settings={"setup.file": str(file)})
     [admin_port] = free_ports(1)
@@ -120,7 +122,6 @@ def test_file_creates_the_user_and_the_permissions_with_which_nodes_reach_each_o
         cluster.__exit__()
 
 
-@pytest.mark.exhaustive
 def test_command_of_cluster_run_finds_the_file_and_the_variable_applied(file):
     command = [sys.executable, "-m", "millstream", "cluster", "run", "--nodes", "3", "--setup", file.name, "--"]
     command += ["sh", "-c", f"millstream apply {file.name} --dry-run && millstream topics describe more"]

@@ -23,6 +23,8 @@ from millstream.protocol.messages.topics import (
 )
 from millstream.protocol.records import Record, build_batch
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 ONE_RECORD = build_batch([Record(0, 0, None, b"value")])
 JOIN_VERSION = 3
 FETCH_VERSION = 12
@@ -80,6 +82,7 @@ def stored_count(cluster: ClusterProcess, topic: str) -> int:
     raise AssertionError
 
 
+@pytest.mark.essential
 def test_waiting_group_member_gets_a_response_when_the_only_node_stops(tmp_path: Path) -> None:
     with BrokerProcess(tmp_path) as node:
         coordinator_of("g", node.bootstrap)
@@ -110,6 +113,7 @@ def test_waiting_fetch_gets_a_response_when_its_node_stops(tmp_path: Path) -> No
         assert (answer.error_code, answer.records) == (ErrorCode.NONE, b"")
 
 
+@pytest.mark.essential
 def test_producer_sees_no_error_when_the_leader_stops(cluster: ClusterProcess) -> None:
     leader = cluster.nodes[1]
     assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=[1, 2, 3])

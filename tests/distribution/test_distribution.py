@@ -45,7 +45,7 @@ def test_wheel_has_compiled_parsers_when_a_compiler_is_present(tmp_path: Path) -
     assert version.endswith(b"(compiled: yes)\n")
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("cython", ["", "def cythonize(*modules, **options): assert False"], ids=["missing", "broken"])
 def test_build_succeeds_without_compiled_parsers_when_cython_fails(tmp_path: Path, cython: str) -> None:
     (tmp_path / "Cython").mkdir()

@@ -15,6 +15,8 @@ from style.source_files import ROOT
 from support.processes.ended import wait_until_ended
 from support.toolchains.installs import need
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 TIMEOUT_S = 90
 GUIDE = (ROOT / "docs" / "guides" / "ci.md").read_text(encoding="utf-8")
 # Each block of YAML begins with a comment that names its file.
@@ -65,6 +67,7 @@ def check_that_tests_ran_and_broker_ended(project: Path) -> None:
         wait_until_ended(int(pid), deadline_s=TIMEOUT_S)
 
 
+@pytest.mark.essential
 def test_every_block_of_the_guide_is_found() -> None:
     assert GUIDE.count("```") == 2 * (len(FILES) + len(SCRIPTS))
 
@@ -114,6 +117,7 @@ def test_steps_of_a_github_workflow_run_the_tests(project: Path, name: str) -> N
     check_that_tests_ran_and_broker_ended(project)
 
 
+@pytest.mark.essential
 def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:
     script = "\n".join(yaml.safe_load(FILES[".gitlab-ci.yml"])["test"]["script"])
 
@@ -123,6 +127,7 @@ def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:
     check_that_tests_ran_and_broker_ended(project)
 
 
+@pytest.mark.essential
 @pytest.mark.skipif(shutil.which("actionlint") is None, reason="needs actionlint, which is not installed")
 @pytest.mark.parametrize("name", [name for name in FILES if name.startswith(".github")])
 def test_actionlint_accepts_the_workflow(name: str) -> None:

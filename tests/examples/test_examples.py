@@ -45,6 +45,7 @@ def test_produce_and_consume_prints_the_records_it_wrote(broker: BrokerProcess) 
     assert run("produce_and_consume.py", broker.bootstrap).splitlines()[-1] == "offset 9: hello 9"
 
 
+@pytest.mark.exhaustive
 def test_consumer_group_reassigns_all_partitions_when_a_member_leaves(broker: BrokerProcess) -> None:
     assert run("consumer_group.py", broker.bootstrap).splitlines()[-1] == "second has partitions [0, 1, 2, 3]"
 
@@ -53,6 +54,7 @@ def test_job_queue_delivers_failed_jobs_again(broker: BrokerProcess) -> None:
     assert run("job_queue.py", broker.bootstrap).endswith("3 jobs failed once, and all were done in the end\n")
 
 
+@pytest.mark.exhaustive
 def test_delayed_job_is_not_early(broker: BrokerProcess) -> None:
     found = dict(re.findall(r"(\w+) Ada: after (\S+) s", run("delayed_job.py", broker.bootstrap)))
 
@@ -77,6 +79,7 @@ def test_benchmark_prints_a_result_for_each_acks_value(broker: BrokerProcess) ->
     assert [line.partition(":")[0] for line in lines] == ["acks=1", "acks=all"]
 
 
+@pytest.mark.exhaustive
 def test_cluster_failover_keeps_every_acknowledged_record() -> None:
     assert "2000 of 2000 records were acknowledged, 2000 are stored" in run("cluster_failover.py")
 

@@ -35,6 +35,8 @@ from millstream.protocol.messages.topics import (
     DeleteTopicState,
 )
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 StartBroker = Callable[..., BrokerProcess]
 VALUE_BYTES = 10_000
 DEADLINE_S = 60.0
@@ -112,6 +114,7 @@ def lose_segments(directory: Path) -> None:
             path.unlink()
 
 
+@pytest.mark.essential
 def test_writes_fail_until_a_restart_and_reads_continue_when_the_disk_is_full(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -138,7 +141,6 @@ def test_writes_fail_until_a_restart_and_reads_continue_when_the_disk_is_full(
         producer.check(wire)
 
 
-@pytest.mark.exhaustive
 def test_checkpoints_succeed_again_when_the_disk_has_space(small_disk: SmallDisk, start_broker: StartBroker) -> None:
     """One failed checkpoint must not prevent all later ones, because the journal would grow."""
     broker = start_on(small_disk, start_broker, "commit")
@@ -198,6 +200,7 @@ def test_requests_get_a_response_when_the_journal_has_failed(small_disk: SmallDi
         assert ErrorCode(wire.fetch("newer").error_code) is ErrorCode.NONE
 
 
+@pytest.mark.essential
 def test_partition_accepts_writes_again_without_a_restart_when_the_disk_has_space(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -222,6 +225,7 @@ def test_partition_accepts_writes_again_without_a_restart_when_the_disk_has_spac
         producer.check(wire)
 
 
+@pytest.mark.essential
 def test_no_record_is_lost_when_a_broker_is_killed_on_a_full_disk(
     small_disk: SmallDisk, start_broker: StartBroker
 ) -> None:
@@ -312,7 +316,6 @@ def test_topic_is_read_and_deleted_on_a_full_disk_and_writes_continue(
             producer.check(producer.wire)
 
 
-@pytest.mark.exhaustive
 def test_partition_is_opened_later_when_the_disk_was_full_at_the_start(
     tmp_path: Path, start_broker: StartBroker
 ) -> None:

@@ -135,6 +135,7 @@ def test_pipelined_produce_requests_get_responses_in_order_when_the_client_reads
     assert offsets == list(range(4000))
 
 
+@pytest.mark.exhaustive
 def test_memory_is_limited_when_clients_do_not_read_their_responses(start_broker: StartBroker) -> None:
     """Each request has about 100 bytes and its response 40 MB. They must not all be read into memory at once."""
     broker = start_broker()
@@ -188,6 +189,7 @@ def test_broker_closes_its_side_when_clients_disconnect(broker: BrokerProcess) -
     check_served(broker)
 
 
+@pytest.mark.exhaustive
 def test_broker_serves_ten_thousand_idle_connections(start_broker: StartBroker) -> None:
     needed = IDLE_CONNECTIONS + 500
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -217,6 +219,7 @@ def test_broker_serves_ten_thousand_idle_connections(start_broker: StartBroker) 
     check_served(broker)
 
 
+@pytest.mark.exhaustive
 def test_storage_keeps_file_descriptors_when_there_are_too_many_connections(tmp_path: Path) -> None:
     """Without descriptors, partitions cannot be opened, and a journal that cannot open its next segment stops the node.
     So connections are refused before that. One log line reports all of them."""
@@ -240,6 +243,7 @@ def test_storage_keeps_file_descriptors_when_there_are_too_many_connections(tmp_
         check_served_again(broker)
 
 
+@pytest.mark.exhaustive
 def test_broker_recovers_when_it_had_no_file_descriptors_left(start_broker: StartBroker) -> None:
     """The limit is lowered while the broker runs. Accepting fails (EMFILE), but existing connections are served."""
     broker = start_broker()

@@ -89,7 +89,7 @@ def test_turn_fails_when_a_record_was_lost():
         require_all_records(Verification(acknowledged=2, read_back=1, lost=1))
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_the_suite():
     def fail(turn):
         raise BenchError("no answer")

@@ -152,6 +152,7 @@ def test_sources_run_when_the_build_is_outdated_or_incomplete(tmp_path, change):
 QUICK = ["protocol/records/test_records_check.py", "protocol/test_produce_bytes.py", "broker/log/test_append_plain.py"]
 
 
+@pytest.mark.exhaustive
 @needs_build
 @pytest.mark.slow
 @pytest.mark.timeout(900)

@@ -44,6 +44,7 @@ def test_decoder_fails_when_a_message_is_truncated(cls: type[Message]) -> None:
                 decode(cls, version, encoded[:cut])
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("cls", all_messages(), ids=lambda cls: cls.__name__)
 def test_decoder_fails_or_returns_an_encodable_message_when_bits_are_flipped(cls: type[Message]) -> None:
     for version in versions_to_try(cls):

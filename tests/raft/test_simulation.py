@@ -42,7 +42,7 @@ def test_invariants_hold_when_logs_diverge_frequently(first: int) -> None:
         DivergentLogScenario(seed).run()
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first", mostly_exhaustive(range(0, OLD_COPIES_SEEDS, SEEDS_PER_TEST)))
 def test_histories_stay_equal_when_most_disks_are_old_copies(first: int) -> None:
     for seed in range(first, first + SEEDS_PER_TEST):

@@ -26,7 +26,7 @@ from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
 
 # Simulated time does not depend on the load of the computer, but the limit for hanging tests does.
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.mostly_exhaustive]
 
 PROJECT = Path(__file__).resolve().parents[2]
 SEEDS_PER_TEST = 5
@@ -35,32 +35,33 @@ SEEDS_OF_OTHER_CLIENTS = mostly_exhaustive(range(0, 20, 5))
 FAULTS_MAX = 3
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, SEEDS_PER_TEST)))
 def test_cluster_keeps_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, SEEDS_PER_TEST)))
 def test_transactions_keep_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
 def test_revoked_users_write_nothing_and_quotas_hold_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 5):
         run_cluster_seed(seed, start_clients=start_users, settings=SECURE_SETTINGS, faults_max=FAULTS_MAX)
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", SEEDS_OF_OTHER_CLIENTS)
 def test_partitions_of_a_consumer_group_have_one_member_at_a_time_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 5):
         run_cluster_seed(seed, start_clients=start_group_members, settings=GROUP_SETTINGS, faults_max=FAULTS_MAX)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 6, 2)))
 def test_share_group_accepts_every_record_once_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + 2):
@@ -85,7 +86,6 @@ def test_runs_are_identical_only_when_they_have_the_same_seed() -> None:
     assert run_cluster_seed(8, faults_max=FAULTS_MAX).trace != run.trace
 
 
-@pytest.mark.exhaustive
 def test_runs_with_the_same_seed_are_identical_in_different_processes() -> None:
     """String hashes and object addresses differ between processes. The order of events must not depend on them."""
     traces = {_traces_of_a_process(hash_seed) for hash_seed in ("1", "2")}
@@ -112,7 +112,6 @@ def _traces_of_a_process(hash_seed: str) -> str:
 OBSERVERS = {"logging", "hypothesis"}
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("start", [start_clients, start_transactional_clients, start_mirror_clients])
 def test_run_uses_no_real_time_threads_or_random_numbers(start: StartClients) -> None:
     """Otherwise, its result could depend on the load of the computer."""

@@ -13,7 +13,7 @@ from simulation.scenario import run_cluster_seed
 from simulation.transactional_workload import start_transactional_clients
 from simulation.workload import start_clients
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.exhaustive]
 
 
 @pytest.fixture(autouse=True)
@@ -28,7 +28,6 @@ def test_cluster_keeps_all_invariants_when_the_journal_lacks_appends(first_seed:
         run_cluster_seed(seed, start_clients=start, faults_max=8)
 
 
-@pytest.mark.exhaustive
 def test_simulation_notices_that_segments_are_not_synced(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SegmentSync, "run", lambda sync: None)
     with pytest.raises(AssertionError):

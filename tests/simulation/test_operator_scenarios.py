@@ -18,6 +18,8 @@ from simulation.stored_files import contents, cut_end, put, take
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
 from simulation.test_old_copies import produce, send_records
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 PARTITION = f"data/{TOPIC}-0"
 SEGMENT = f"{PARTITION}/00000000000000000000.log"
 # The high watermarks are in the checkpoint, and the followers have them, too.
@@ -110,6 +112,7 @@ def assert_has_all_records(cluster: SimulatedCluster, written: int) -> None:
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_replica_that_lost_its_end_does_not_lead_while_a_complete_one_exists() -> None:
     # The files are not synced while the test runs.
     cluster, written = written_cluster({"flush": "os", "log.flush.offset.checkpoint.interval.ms": "600000"})
@@ -136,6 +139,7 @@ def test_replica_without_its_directory_does_not_lead_while_a_complete_one_exists
     assert_has_all_records(cluster, written)
 
 
+@pytest.mark.essential
 def test_stopped_replica_stays_in_sync_when_its_leader_stopped_as_well() -> None:
     """The next controller starts before the leader has registered again."""
     cluster, written = written_cluster()
@@ -218,6 +222,7 @@ def test_directory_of_the_only_replica_is_read_when_it_is_restored(stops_cleanly
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_node_without_its_metadata_log_refuses_every_start_and_changes_nothing() -> None:
     cluster, written = written_cluster()
     victim = cluster.brokers[1]
@@ -299,7 +304,6 @@ def test_replica_with_an_old_directory_does_not_lead_while_a_complete_one_exists
     assert_has_all_records(cluster, written)
 
 
-@pytest.mark.exhaustive
 def test_node_gets_its_vote_back_when_its_volume_was_mounted_late() -> None:
     cluster, written = written_cluster()
     late = cluster.brokers[1]
@@ -335,7 +339,6 @@ def test_unclean_election_chooses_the_replica_with_records_right_after_the_start
     cluster.world.close()
 
 
-@pytest.mark.exhaustive
 def test_cluster_keeps_the_vote_of_a_node_without_metadata_when_another_voter_is_down() -> None:
     """Without both, the controller could not commit anything, not even when the metadata are back."""
     cluster, written = written_cluster()
@@ -374,7 +377,6 @@ def test_unclean_election_names_the_damaged_nodes_when_no_replica_can_be_read() 
     cluster.world.close()
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize("usable_id", mostly_exhaustive([1, 2, 3]))
 def test_unclean_election_chooses_the_replica_without_files_when_the_others_are_damaged(usable_id: int) -> None:
     cluster, _ = written_cluster()

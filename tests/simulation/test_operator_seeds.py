@@ -24,6 +24,7 @@ def test_cluster_keeps_everything_that_operators_leave(first_seed: int) -> None:
         run_operator_seed(seed)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", mostly_exhaustive(SEEDS_THAT_FAILED))
 def test_complete_replica_leads_and_committed_metadata_stay(seed: int) -> None:
     run_operator_seed(seed)

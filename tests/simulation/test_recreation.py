@@ -6,6 +6,7 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from simulation.checker import Checker
 from simulation.clients import (
@@ -75,11 +76,12 @@ def recreate_a_topic_under_load(seed: int) -> None:
         cluster.world.close()
 
 
-@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("seed", mostly_exhaustive(SEEDS))
 def test_recreated_topic_contains_only_its_own_records(seed: int) -> None:
     recreate_a_topic_under_load(seed)
 
 
+@pytest.mark.exhaustive
 def test_simulation_detects_records_of_a_deleted_topic_in_the_new_one(monkeypatch: pytest.MonkeyPatch) -> None:
     deleted_logs_still_write_by_name(monkeypatch)
     for seed in SEEDS:
@@ -91,7 +93,7 @@ def test_simulation_detects_records_of_a_deleted_topic_in_the_new_one(monkeypatc
     pytest.fail("no seed failed as expected")
 
 
-@pytest.mark.parametrize("seed", (8, 9))
+@pytest.mark.parametrize("seed", mostly_exhaustive((8, 9)))
 def test_replica_gets_in_sync_when_it_was_removed_and_added_again(seed: int) -> None:
     """The leader applies both changes together. It must not use the position of the removed replica for the new, empty
     one."""

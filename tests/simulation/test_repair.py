@@ -122,7 +122,7 @@ def wait_for_bytes(cluster, brokers, expected):
     cluster.world.poll_until(has_them, within_s=60, what="all replicas have the right bytes")
 
 
-@pytest.mark.parametrize("field", FIELDS)
+@pytest.mark.parametrize("field", mostly_exhaustive(FIELDS, by_default=2))
 def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
     """The first, a middle and the last batch of a segment, and the end of the active one."""
     cluster, leader, follower, new = start(replicas=2)
@@ -195,7 +195,7 @@ def test_segment_that_the_disk_cannot_read_is_repaired_when_a_consumer_needs_it(
     cluster.world.close()
 
 
-@pytest.mark.parametrize("field", ["value", "length, beyond the file", "base offset, lowest bit"])
+@pytest.mark.parametrize("field", mostly_exhaustive(["value", "length, beyond the file", "base offset, lowest bit"]))
 @pytest.mark.parametrize("offset", [10, 30, 110])
 def test_known_damage_is_not_sent_also_after_a_power_failure(field, offset):
     cluster, leader, *_ = start(CHECKPOINTS, replicas=1)
@@ -280,7 +280,7 @@ def test_intact_batch_between_two_damaged_ones_is_not_given_up():
     cluster.world.close()
 
 
-@pytest.mark.parametrize("replicas", [1, 2])
+@pytest.mark.parametrize("replicas", mostly_exhaustive([1, 2]))
 @pytest.mark.parametrize("field", ["value", "magic", "base offset, far ahead"])
 def test_intact_batch_after_a_gap_of_the_compaction_is_not_given_up(field, replicas):
     cluster, *brokers = start(COMPACTED | {"log.cleaner.enable": "false"}, replicas=replicas, batches=0)
@@ -332,7 +332,7 @@ def test_damage_in_deleted_records_needs_no_other_replica():
     cluster.world.close()
 
 
-@pytest.mark.parametrize("is_compacted", [False, True])
+@pytest.mark.parametrize("is_compacted", mostly_exhaustive([False, True]))
 @pytest.mark.parametrize("step", mostly_exhaustive([22, *range(1, 22, 3), *range(23, 80, 5)]))
 def test_repair_is_completed_after_a_crash_at_any_step(is_compacted, step):
     """The simulation chooses between a kill and a power failure."""
@@ -450,7 +450,7 @@ def test_damaged_tombstone_that_the_others_have_dropped_does_not_bring_its_recor
     cluster.world.close()
 
 
-@pytest.mark.parametrize("stop", ["kill", "power_loss"])
+@pytest.mark.parametrize("stop", mostly_exhaustive(["kill", "power_loss"]))
 @pytest.mark.parametrize("renames", mostly_exhaustive([6, 0, 1, 2, 3, 4, 8, 9, 11]))
 def test_crash_while_all_segments_are_replaced_does_not_bring_a_deleted_key_back(renames, stop):
     """One replica has dropped the tombstone. After the crash, the other one could fill the damage with its record."""
@@ -515,7 +515,7 @@ def test_repair_from_a_replica_that_is_not_compacted_brings_no_deleted_or_aborte
     cluster.world.close()
 
 
-@pytest.mark.parametrize("field", ["value", "base offset, far ahead", "leader epoch"])
+@pytest.mark.parametrize("field", mostly_exhaustive(["value", "base offset, far ahead", "leader epoch"]))
 def test_compaction_that_meets_a_damage_waits_for_the_repair(field):
     cluster, leader, follower, _ = start(COMPACTED | {"log.cleaner.enable": "false"})
     expected = stored(leader)
@@ -530,7 +530,9 @@ def test_compaction_that_meets_a_damage_waits_for_the_repair(field):
     cluster.world.close()
 
 
-@pytest.mark.parametrize(("is_compacted", "lost_batches"), [(True, [1, 1, 1]), (True, [5]), (False, [5])])
+@pytest.mark.parametrize(
+    ("is_compacted", "lost_batches"), mostly_exhaustive([(True, [1, 1, 1]), (True, [5]), (False, [5])])
+)
 def test_replica_that_diverges_since_an_unclean_election_is_no_source_of_a_repair(is_compacted, lost_batches):
     """It has committed other records at these offsets, and could not truncate them yet."""
     unclean = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true", "log.cleaner.enable": "false"}

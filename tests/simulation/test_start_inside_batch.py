@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
@@ -92,7 +93,7 @@ def test_new_replica_gets_in_sync_and_keeps_the_start_after_a_power_failure_and_
     cluster.world.close()
 
 
-@pytest.mark.parametrize("end_offset", [START, 10, END])
+@pytest.mark.parametrize("end_offset", mostly_exhaustive([START, 10, END]))
 @pytest.mark.parametrize("loses_power", [False, True])
 def test_new_replica_gets_in_sync_when_it_fails_between_the_steps(end_offset, loses_power):
     cluster, leader, follower = add_replica()

@@ -11,10 +11,12 @@ import pytest
 def mostly_exhaustive(cases: Iterable[Any], *, by_default: int = 1) -> list[Any]:
     """For `parametrize`: the first `by_default` cases run by default, the others only with `--all`.
 
-    A case is the value of the parameter, or a tuple if there are several parameters."""
+    A case is the value of the parameter, a tuple if there are several parameters, or a `pytest.param`."""
     return [case if index < by_default else _exhaustive(case) for index, case in enumerate(cases)]
 
 
 def _exhaustive(case: Any) -> Any:
+    if isinstance(case, type(pytest.param())):
+        return pytest.param(*case.values, id=case.id, marks=[*case.marks, pytest.mark.exhaustive])
     values = case if isinstance(case, tuple) else (case,)
     return pytest.param(*values, marks=pytest.mark.exhaustive)

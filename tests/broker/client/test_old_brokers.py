@@ -88,6 +88,7 @@ def _read_frame(file: BinaryIO) -> bytes:
     return file.read(int.from_bytes(file.read(4)))
 
 
+@pytest.mark.exhaustive
 def test_login_uses_the_versions_of_an_old_broker(start_broker):
     with OldBroker(KAFKA_2_1) as old:
         plain, port = free_ports(2)

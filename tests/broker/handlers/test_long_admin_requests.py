@@ -66,6 +66,7 @@ async def most_calls_in_one_iteration(work: Coroutine[Any, Any, object]) -> int:
     return most
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("handler", "request_"),
     [

@@ -6,6 +6,7 @@ import random
 from dataclasses import replace
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
@@ -213,7 +214,7 @@ def test_max_compaction_lag_counts_from_the_first_record_of_a_segment():
     assert table.compact(NOW_MS + 1001)
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(25), by_default=3))
 def test_consumer_reads_the_committed_state_after_every_compaction(seed):
     rng = random.Random(seed)
     table = Table(replace(CONFIG, segment_bytes=rng.choice((500, 100_000))), keys_in_memory=rng.choice((2, 6, 100)))

@@ -61,12 +61,14 @@ SEEDS_WITH_MORE_RESTARTS = {
 }
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("safeguard", SEEDS_WITH_MORE_RESTARTS)
 def test_acknowledged_records_survive_known_failing_seeds_with_more_restarts(safeguard: str) -> None:
     for seed in SEEDS_WITH_MORE_RESTARTS[safeguard]:
         run_log_seed(seed, lives=8, operations_max=200)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, 50)))
 def test_appends_that_only_the_segments_have_survive_crashes_at_any_point(first_seed: int) -> None:
     written_once = 0

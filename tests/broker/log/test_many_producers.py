@@ -4,6 +4,7 @@ import errno
 import random
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.log import batch
 from support.log.batches import NOW_MS
 from support.log.logs import DIRECTORY, TOPIC, LogOnDisk
@@ -34,7 +35,7 @@ def write_many(on_disk, producer_ids, sequence=0):
     on_disk.write_out()
 
 
-@pytest.mark.parametrize("way", ["running", "clean", "kill", "power loss"])
+@pytest.mark.parametrize("way", mostly_exhaustive(["running", "clean", "kill", "power loss"]))
 def test_late_retry_is_a_duplicate_after_many_other_producers(way):
     on_disk = LogOnDisk()
     first = on_disk.append(produced(5))

@@ -6,6 +6,7 @@ import json
 from random import Random
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.log.batches import NOW_MS, batch
 
 from millstream.broker.log import AppendOrigin, LogConfig, limits_of, validate
@@ -41,7 +42,7 @@ BOMBS = {
 }
 
 
-@pytest.mark.parametrize("bomb", BOMBS)
+@pytest.mark.parametrize("bomb", mostly_exhaustive(BOMBS))
 def test_small_batch_is_rejected_when_it_unpacks_to_too_much(bomb: str) -> None:
     records = BOMBS[bomb]()
     assert len(records) < 300_000

@@ -9,6 +9,7 @@ import struct
 
 import pytest
 from simulation import SimulatedCrash, SimulatedFilesystem
+from support.exhaustive import mostly_exhaustive
 from support.processes.metadata_node import DATA_DIRECTORY, CountingUuids, MetadataNode, slices_of
 
 from millstream.broker.controller import NewTopic
@@ -242,7 +243,7 @@ class TopicHistory:
         self.acknowledged, self.uncertain = names, set()
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(40), by_default=8))
 def test_acknowledged_topics_survive_a_crash_at_any_operation(seed: int) -> None:
     rng = random.Random(seed)
     disk = SimulatedFilesystem(seed)

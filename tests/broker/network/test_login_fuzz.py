@@ -12,6 +12,6 @@ def test_damaged_logins_leave_the_node_unharmed(tmp_path: Path) -> None:
     assert soak_in_memory(tmp_path, frames=3000, seed=1).frames >= 3000
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_damaged_logins_and_handshakes_over_sockets_leave_the_node_unharmed(tmp_path: Path) -> None:
     assert soak_sockets(tmp_path, connections=200, seed=1).frames > 200

@@ -9,6 +9,7 @@ import tracemalloc
 from collections.abc import Iterator
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.share_groups.leader import QUEUE, LeaderWorld, headers_of
 from support.share_groups.states import GROUP
 
@@ -523,7 +524,7 @@ def test_paused_group_gets_no_records_and_keeps_its_locks(jobs: Jobs) -> None:
     assert jobs.take() == [1]
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_delayed_job_takes_less_than_500_bytes(jobs: Jobs) -> None:
     logging.disable()
     for part in range(20):
@@ -540,7 +541,7 @@ def test_delayed_job_takes_less_than_500_bytes(jobs: Jobs) -> None:
     assert (after - before) / 20_000 < 500
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(8), by_default=2))
 def test_no_job_is_early_lost_or_delivered_after_it_was_accepted(jobs: Jobs, seed: int) -> None:
     """Jobs get random due times, while members fail, the group's delay changes and the leader restarts."""
     rng = random.Random(seed)

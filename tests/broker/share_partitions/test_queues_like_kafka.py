@@ -209,6 +209,7 @@ def test_record_is_lost_when_the_queue_cannot_be_used(broker: Broker, jobs: Jobs
     jobs.wait_until_finished(1)
 
 
+@pytest.mark.exhaustive
 def test_record_is_delivered_once_while_its_lock_is_renewed(jobs: Jobs) -> None:
     jobs.configure(share_record_lock_duration_ms="3000")
     jobs.write(b"a")

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from random import Random
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import (
@@ -91,7 +92,7 @@ def test_readers_raise_only_kafka_errors_when_a_batch_is_truncated(codec: Compre
         read_everything(assemble(header, batch[61:size]))
 
 
-@pytest.mark.parametrize("codec", Compression)
+@pytest.mark.parametrize("codec", mostly_exhaustive(Compression, by_default=2))
 def test_readers_raise_only_kafka_errors_when_a_batch_is_damaged(codec: Compression) -> None:
     random = Random(int(codec))
     batch = build_batch(ROWS, compression=codec)

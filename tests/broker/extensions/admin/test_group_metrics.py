@@ -1,8 +1,12 @@
 from __future__ import annotations
 
+import pytest
+
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import PARTITIONS_MAX, group_families, measure_lag
+
+pytestmark = pytest.mark.exhaustive
 
 
 def test_partitions_of_groups_are_left_out_when_there_are_too_many() -> None:

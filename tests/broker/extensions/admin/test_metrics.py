@@ -16,7 +16,7 @@ from support.waiting import wait_until
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
 DEADLINE_S = 60.0
 NODES = (1, 2, 3)
@@ -61,6 +61,7 @@ def replicas(cluster: millstream.Cluster, topic: str) -> set[int]:
     return set(metadata.topics[topic].partitions[0].replicas)
 
 
+@pytest.mark.essential
 def test_records_bytes_and_requests_are_counted_once_in_the_cluster(cluster: millstream.Cluster) -> None:
     cluster.create_topic("orders", partitions=3)
     cluster.produce("orders", [b"value"] * 30)
@@ -75,6 +76,7 @@ def test_records_bytes_and_requests_are_counted_once_in_the_cluster(cluster: mil
     assert total(cluster, "kafka_controller_kafkacontroller_activecontrollercount") == 1
 
 
+@pytest.mark.essential
 def test_lag_includes_partitions_that_other_nodes_lead(cluster: millstream.Cluster) -> None:
     cluster.create_topic("visits", partitions=3)
     cluster.produce("visits", [(b"key %d" % number, b"value") for number in range(30)])  # some in each partition
@@ -97,6 +99,7 @@ def test_lag_of_a_share_group_is_its_number_of_unfinished_records(cluster: mills
     wait_until(lambda: total(cluster, 'kafka_consumergroup_lag_sum{consumergroup="w",topic="jobs"}') == 30)
 
 
+@pytest.mark.essential
 def test_lag_in_seconds_is_the_age_of_the_first_record_that_a_group_has_not_committed(
     cluster: millstream.Cluster,
 ) -> None:
@@ -113,9 +116,16 @@ def test_lag_in_seconds_is_the_age_of_the_first_record_that_a_group_has_not_comm
     consumer.close()
 
     lag = "kafka_consumergroup_group_lag_seconds"
+    names = [f'{lag}{{group="archive",topic="aged",partition="{index}"}}' for index in range(3)]
+
+    def complete_pages() -> dict[str, float]:
+        """A page omits the lag if another node does not answer in time."""
+        values = {name: value for node in NODES for name, value in scrape(cluster, node).items()}
+        return values if values.keys() >= set(names) else {}
+
     for _ in range(2):  # the second page uses what other nodes have sent before
-        found = {name: value for node in NODES for name, value in scrape(cluster, node).items() if "archive" in name}
-        ages = [found[f'{lag}{{group="archive",topic="aged",partition="{index}"}}'] for index in range(3)]
+        found = wait_until(complete_pages)
+        ages = [found[name] for name in names]
         assert [round(age, -3) for age in ages] == [1000, 5000, 0]
         assert ages[2] == 0
         assert found['kafka_consumergroup_group_max_lag_seconds{group="archive"}'] == ages[1]
@@ -164,6 +174,7 @@ def test_each_partition_has_the_metrics_that_boards_for_kafka_use(cluster: mills
     cluster.start(3)
 
 
+@pytest.mark.essential
 def test_metrics_have_the_findings_of_cluster_health(
     cluster: millstream.Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:

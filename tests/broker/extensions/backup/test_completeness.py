@@ -15,7 +15,7 @@ from support.waiting import wait_until
 
 from millstream.broker.extensions.backup import create_backup
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 PARTITIONS = 4
 RECORDS = [{"key": b"k", "value": b"%d" % number, "partition": number % PARTITIONS} for number in range(40)]
 

@@ -14,7 +14,7 @@ from support.processes.ports import free_run_of_ports
 
 import millstream
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 PARTITIONS = 4
 
 

@@ -16,7 +16,7 @@ from support.waiting import wait_until
 
 from millstream.broker.extensions.backup import create_backup
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 PARTITIONS = 2
 # Enough transactional ids and groups for both processes to coordinate some.
 NAMES = [f"name-{number}" for number in range(4)]
@@ -103,6 +103,7 @@ def combine(first, second):
     return first
 
 
+@pytest.mark.essential
 def test_transactions_that_end_between_the_copies_of_the_journals_are_in_no_partition(service, tmp_path):
     service.commit_all(b"before")
     backup = tmp_path / "backup"
@@ -117,6 +118,7 @@ def test_transactions_that_end_between_the_copies_of_the_journals_are_in_no_part
         assert service.values(index) == [b"before"] * len(NAMES) + [b"after"] * len(NAMES)
 
 
+@pytest.mark.essential
 def test_open_transactions_end_as_decided_when_the_processes_have_different_moments(service, tmp_path):
     service.commit_all(b"before")
     for name in NAMES:
@@ -145,7 +147,6 @@ def test_open_transactions_end_as_decided_when_the_processes_have_different_mome
         assert {b"open", *(name.encode() for name in NAMES[2:])}.isdisjoint(values)
 
 
-@pytest.mark.exhaustive
 def test_replicas_on_both_processes_are_equal_after_the_restore(service, tmp_path, message):
     message(
         "partitions",
@@ -174,7 +175,6 @@ def test_replicas_on_both_processes_are_equal_after_the_restore(service, tmp_pat
     assert service.values(0) == [value for value in (b"before", b"between", b"after") for _ in NAMES]
 
 
-@pytest.mark.exhaustive
 def test_share_group_gets_new_records_at_offsets_that_it_had_finished(service, tmp_path):
     bootstrap = service.node.bootstrap
 

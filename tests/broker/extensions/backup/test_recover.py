@@ -17,7 +17,7 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.producer import new_producer_id
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
 TIMEOUT_S = 60.0
 VALUES = [b"%d" % number for number in range(100)]
@@ -57,6 +57,7 @@ def values(node: BrokerProcess, partition: int) -> list[bytes]:
     return [record.value() for record in read_partition(node.bootstrap, "orders", partition)]
 
 
+@pytest.mark.essential
 def test_every_record_and_offset_is_there_when_metadata_and_identity_are_lost(
     node: BrokerProcess, message: Message
 ) -> None:
@@ -106,6 +107,7 @@ def test_nothing_changes_when_the_directory_is_only_checked(node: BrokerProcess,
     assert tree(node.data_directory) == before
 
 
+@pytest.mark.essential
 def test_metadata_that_is_not_lost_is_never_replaced(node: BrokerProcess, message: Message, tmp_path: Path) -> None:
     before = tree(node.data_directory)
     assert "nothing to recover" in message("recover", "--data", node.data_directory, code=1)

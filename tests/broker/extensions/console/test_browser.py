@@ -9,7 +9,7 @@ from support.toolchains.installs import TOOLS
 
 import millstream
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 needs_playwright = pytest.mark.skipif(
     not (TOOLS / "node-clients").exists(), reason="tests/toolchains/test_console.py installs Playwright"

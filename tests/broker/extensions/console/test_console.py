@@ -214,6 +214,7 @@ def test_newest_messages_are_complete_when_the_page_reaches_its_limit(
     assert message["offset"] == min(offsets) - 1
 
 
+@pytest.mark.exhaustive
 def test_pages_follow_each_other_without_gaps_over_all_partitions(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
@@ -239,6 +240,7 @@ def test_pages_follow_each_other_without_gaps_over_all_partitions(
     assert follow("offset=0", "newer") == written
 
 
+@pytest.mark.exhaustive
 def test_messages_in_a_late_one_of_many_partitions_are_found(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
@@ -260,6 +262,7 @@ def test_messages_in_a_late_one_of_many_partitions_are_found(
     assert "Only the first 50 partitions with messages were read" in console.view("/topics/wide")["notes"][0]
 
 
+@pytest.mark.exhaustive
 def test_search_goes_on_where_it_stopped(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("haystack", partitions=2)
     size = 900_000

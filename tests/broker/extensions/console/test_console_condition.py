@@ -151,6 +151,7 @@ def test_wrong_expression_is_refused_with_the_reason(text: str, reason: str, pla
         finds(f"name~{text}" if place is Place.FIELD else text, place)
 
 
+@pytest.mark.exhaustive
 def test_expression_that_needs_hours_ends_soon_while_other_threads_run() -> None:
     slow = Condition("^(a|a)*$", Place.REGEX)
     select = slow.selector({})

@@ -85,6 +85,7 @@ def test_console_needs_a_right_password(url: str) -> None:
     assert ConsoleClient(url, ADMIN).view("/")["nodes"]
 
 
+@pytest.mark.exhaustive
 def test_node_reads_and_writes_its_own_partitions_without_a_login_between_nodes(tmp_path: Path) -> None:
     """As with the settings in docs/operations/security.md."""
     settings = {
@@ -160,6 +161,7 @@ def test_hidden_topics_are_not_named_anywhere(broker: BrokerProcess, url: str) -
         assert bob.refusal(f"/groups/both/reset?to=latest&topic={name}")[0] == 403
 
 
+@pytest.mark.exhaustive
 def test_deleted_user_can_no_longer_follow_a_topic(url: str) -> None:
     admin, carol = ConsoleClient(url, ADMIN), ConsoleClient(url, ("carol", "password"))
     admin.change("/access/users", name="carol", password="password")
@@ -174,6 +176,7 @@ def test_deleted_user_can_no_longer_follow_a_topic(url: str) -> None:
         events.read()
 
 
+@pytest.mark.exhaustive
 def test_console_with_tls_has_the_certificate_of_the_listener(tmp_path: Path) -> None:
     broker = SecureBroker(tmp_path)
     broker.settings |= {"admin.port": "0", "admin.ssl.enable": "true", "admin.host": "0.0.0.0"}

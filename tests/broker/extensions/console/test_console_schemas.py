@@ -118,7 +118,7 @@ def closed(**properties: object) -> dict[str, object]:
     return {"type": "object", "properties": properties, "additionalProperties": False}
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("kind", "level", "old", "new", "reason"),
     [

@@ -58,7 +58,7 @@ def test_change_that_is_final_needs_the_name_of_the_mirror(action: str) -> None:
     assert 'name="confirm"' not in plan_page(MirrorPlan("main", "pause", ".*", ["orders"], [], []))
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_mirror_is_shown_paused_and_resumed(tmp_path: Path) -> None:
     settings = {"admin.port": 0}
     with millstream.Cluster() as source, millstream.Cluster(settings=settings) as target:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
+from support.exhaustive import mostly_exhaustive
 from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
@@ -40,11 +41,13 @@ def console(cluster: millstream.Cluster) -> ConsoleClient:
 
 @pytest.mark.parametrize(
     ("subject", "value", "shown"),
-    [
-        ("orders-value", '{"id": 7,\r\n "note": "ü"}', {"id": 7, "note": "ü"}),
-        ("items", '{"id": 7}', {"id": 7}),
-        ("parcels", '{"id": 7, "to": "x"}', {"id": 7, "to": "x"}),
-    ],
+    mostly_exhaustive(
+        [
+            ("orders-value", '{"id": 7,\r\n "note": "ü"}', {"id": 7, "note": "ü"}),
+            ("items", '{"id": 7}', {"id": 7}),
+            ("parcels", '{"id": 7, "to": "x"}', {"id": 7, "to": "x"}),
+        ]
+    ),
 )
 def test_value_is_written_with_a_schema_and_sent_again_after_a_change(
     console: ConsoleClient, subject: str, value: str, shown: object
@@ -173,6 +176,7 @@ def test_each_line_becomes_a_message(cluster: millstream.Cluster, console: Conso
     assert sorted(json.loads(value)["id"] for _, value in found if "id" in value) == [7, 8]
 
 
+@pytest.mark.exhaustive
 def test_lines_of_a_file_with_a_million_bytes_are_sent(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     """A form has several bytes for each quotation mark, brace and line break."""
     cluster.create_topic("many", partitions=1)

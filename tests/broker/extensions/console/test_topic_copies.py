@@ -48,6 +48,7 @@ def test_copy_has_the_settings_and_all_committed_messages(cluster: millstream.Cl
         assert copied == messages(cluster, "original", partition, count)
 
 
+@pytest.mark.exhaustive
 def test_copy_goes_on_when_messages_are_deleted_meanwhile(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("short", partitions=2, configs={"max.message.bytes": 50_000})
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "batch.size": 20_000})

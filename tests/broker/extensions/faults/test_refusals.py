@@ -38,6 +38,7 @@ def sample_value(wire: object, default: object) -> object:
     return default
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(("api", "version"), VERSIONS, ids=lambda value: getattr(value, "key", value))
 def test_refusal_of_every_api_reports_the_error(api: Api, version: int) -> None:
     response = refusal(api, sample(api.request), ErrorCode.NOT_CONTROLLER, version)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.mirrors import connected
 from support.processes.confluent import create_topic, deliver, producer
 
@@ -31,17 +32,20 @@ def write(cluster: millstream.Cluster, topic: str, keys: str) -> None:
 
 @pytest.mark.parametrize(
     ("source", "copy", "is_same"),
-    [
-        ("abc", "abc", True),
-        ("abcc", "abc", True),
-        ("abcabcx", "abc", True),  # nothing is left of what was copied
-        ("abd", "abc", False),
-        ("axxx", "abc", False),  # compaction hides the other records, but b and c would live on here
-        ("axxxc", "abc", False),
-        ("axxxcb", "abc", True),  # every key has the same newest value when the copy goes on
-        ("abc", "axx", False),
-        ("ab", "abc", False),
-    ],
+    mostly_exhaustive(
+        [
+            ("abc", "abc", True),
+            ("abcc", "abc", True),
+            ("abcabcx", "abc", True),  # nothing is left of what was copied
+            ("abd", "abc", False),
+            ("axxx", "abc", False),  # compaction hides the other records, but b and c would live on here
+            ("axxxc", "abc", False),
+            ("axxxcb", "abc", True),  # every key has the same newest value when the copy goes on
+            ("abc", "axx", False),
+            ("ab", "abc", False),
+        ],
+        by_default=2,
+    ),
 )
 def test_same_history_is_recognized_after_a_compaction(
     source: str, copy: str, is_same: bool, cluster: millstream.Cluster

@@ -17,7 +17,7 @@ from millstream.broker.client.share_groups import share_offsets
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 OF_BROKERS = {
     "log.retention.ms": "-1",
     "log.cleaner.min.compaction.lag.ms": "604800000",

@@ -225,6 +225,7 @@ def test_failure_of_many_copies_does_not_look_at_all_of_them_for_each(node: Data
     assert calls < 300 * 100
 
 
+@pytest.mark.exhaustive
 def test_promotion_of_many_copies_serves_other_clients_in_between(node: DataNode) -> None:
     """Each event-loop iteration examines only a few copies, however many there are."""
     examined, most = 0, 0

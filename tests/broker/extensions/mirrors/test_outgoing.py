@@ -17,7 +17,7 @@ from support.waiting import wait_until
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 TIMEOUT_S = 60.0
 
 
@@ -55,6 +55,7 @@ def committed_offset(node: BrokerProcess, group: str, topic: str) -> int:
     return offset
 
 
+@pytest.mark.essential
 def test_committed_records_arrive_as_they_were_written(here: BrokerProcess, there: BrokerProcess) -> None:
     topic = "records"
     create_topic(here.bootstrap, topic, 2, configs={"retention.ms": "99999999"})
@@ -83,6 +84,7 @@ def test_committed_records_arrive_as_they_were_written(here: BrokerProcess, ther
         assert content(committed_records(there, topic, partition)) == expected
 
 
+@pytest.mark.essential
 def test_groups_go_on_at_the_same_record(here: BrokerProcess, there: BrokerProcess) -> None:
     topic = "groups"
     create_topic(here.bootstrap, topic)
@@ -302,7 +304,6 @@ def test_nothing_follows_a_gap_when_this_cluster_has_lost_records(
         assert len(committed_records(there, topic)) == 20
 
 
-@pytest.mark.exhaustive
 def test_another_node_goes_on_when_the_one_that_sends_dies(
     there: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -29,7 +29,7 @@ from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopi
 from millstream.protocol.messages.transactions import InitProducerIdResponse
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 FEW = {"transaction.state.log.num.partitions": "1"}
 
 
@@ -81,6 +81,7 @@ def compare_again(mirror):
 # --- incoming ---
 
 
+@pytest.mark.essential
 def test_source_that_builds_its_batches_for_each_fetch_is_copied(mirror, here, other):
     def rebuild(request, ask):
         """Each batch begins two records before the offset that was asked for."""
@@ -185,6 +186,7 @@ def test_small_limit(shows_limit, here, other, capfd):
     assert not mirror.run("delete")[0]
 
 
+@pytest.mark.essential
 def test_refused_partitions_neither_stop_others_nor_abort_their_records(mirror, here, other):
     refused = f"{mirror.name}-refused"
     create_topic(here, refused, 4, configs={"message.timestamp.after.max.ms": str(2**62)})

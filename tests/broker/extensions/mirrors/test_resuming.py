@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from support.processes.data_node import data_node
 
 from millstream.broker.extensions.mirrors.resuming import failed_partitions
@@ -20,6 +21,8 @@ from millstream.broker.metadata import (
     TopicRecord,
 )
 from millstream.protocol.messages.metadata import MetadataResponsePartition, MetadataResponseTopic
+
+pytestmark = pytest.mark.exhaustive
 
 TOPIC_ID = bytes(range(16))
 

@@ -18,6 +18,8 @@ from millstream.broker.extensions.schemas.registry import error_response
 from millstream.broker.extensions.schemas.routes import RegistryRequest, answer
 from millstream.broker.extensions.schemas.state import RegistryState
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 REFERENCE = {"name": "Customer", "subject": "customer", "version": 1}
 ORDER = '{"type": "record", "name": "Order", "fields": [{"name": "customer", "type": "Customer"}]}'
 
@@ -71,6 +73,7 @@ def filled(source: Registry) -> Registry:
     return source
 
 
+@pytest.mark.essential
 def test_copy_has_all_ids_versions_and_deletions() -> None:
     source, target = filled(Registry()), Registry()
     assert copied(source, target) == []
@@ -79,6 +82,7 @@ def test_copy_has_all_ids_versions_and_deletions() -> None:
     assert copied(source, target) == []
 
 
+@pytest.mark.essential
 def test_subjects_of_topics_also_have_the_names_of_the_copies() -> None:
     settings = parse_settings({"bootstrap.servers": "h", "topics.include": "orders", "mirror.topic.prefix": "east."})
     source, target = filled(Registry()), Registry()
@@ -121,6 +125,7 @@ class Interrupted(Registry):
         return self._rest(found) if path.startswith("/schemas?") and "deleted=true" not in path else found
 
 
+@pytest.mark.essential
 def test_schemas_are_not_deleted_because_a_list_lacks_them() -> None:
     source, target = filled(Interrupted(lambda found: found[1:])), Registry()
     assert copied(source, target) == []
@@ -168,6 +173,7 @@ def test_more_schemas_than_fit_into_one_answer_are_copied() -> None:
     assert target.schemas == source.schemas
 
 
+@pytest.mark.essential
 def test_later_changes_of_the_source_arrive() -> None:
     source, target = filled(Registry()), Registry()
     copied(source, target)
@@ -180,6 +186,7 @@ def test_later_changes_of_the_source_arrive() -> None:
     assert target.ask("GET", "/config/orders-value") == {"compatibilityLevel": "NONE"}
 
 
+@pytest.mark.essential
 def test_registry_with_schemas_of_its_own_is_not_changed() -> None:
     source, target = filled(Registry()), Registry()
     target.register("local", '"bytes"')
@@ -199,6 +206,7 @@ def test_schemas_of_another_context_are_not_in_the_way() -> None:
     assert target.schemas == source.schemas | {(":.local:orders", 1, 1, False)}
 
 
+@pytest.mark.essential
 def test_copy_assigns_ids_only_when_nothing_is_copied_any_more() -> None:
     source, target = filled(Registry()), Registry()
     copied(source, target)

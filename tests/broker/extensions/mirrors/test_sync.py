@@ -22,7 +22,7 @@ from millstream.broker.client.share_groups import set_start_offsets, share_offse
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ConfigSource
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 TIMEOUT_S = 60.0
 # A default of the source's brokers.
 RETENTION = {"retention.bytes": "1000000000000"}
@@ -77,6 +77,7 @@ def commit(node: BrokerProcess, group: str, topic: str, offset: int) -> None:
     client.close()
 
 
+@pytest.mark.essential
 def test_group_continues_at_the_copy(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "continue"
     create_topic(source.bootstrap, topic)
@@ -153,6 +154,7 @@ def test_offset_beyond_the_end_of_the_copy_is_reported(
     )
 
 
+@pytest.mark.essential
 def test_added_partitions_are_copied_from_their_first_record(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "grows"
     create_topic(source.bootstrap, topic, 3)
@@ -174,6 +176,7 @@ def topic_partitions(node: BrokerProcess, topic: str) -> int:
     return count
 
 
+@pytest.mark.essential
 def test_settings_and_acls_follow_the_source(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -265,6 +268,7 @@ def test_retention_is_kept_when_it_becomes_the_default_of_the_source(
     assert (found["retention.bytes"]["value"], found["retention.bytes"]["source"]) == (*RETENTION.values(), "topic")
 
 
+@pytest.mark.essential
 def test_last_offsets_are_copied_before_a_copy_is_promoted(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "promoted"
     create_topic(source.bootstrap, topic)

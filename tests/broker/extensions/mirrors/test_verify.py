@@ -27,7 +27,7 @@ from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 SETTINGS = {
     "transaction.state.log.num.partitions": "1",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -96,6 +96,7 @@ def spoil(records):
     return [record for record in records if record.key != b"160"]
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_copy_with_a_changed_and_a_missing_record(policy, mirror, other):
     create_topic(other.direct, mirror.name, configs={"cleanup.policy": policy})
@@ -455,6 +456,7 @@ def test_records_of_the_way_back_are_not_late(mirror, here, other, capfd):
     assert mirror.run("copy-late") == (0, "Appended 1 record.\n")
 
 
+@pytest.mark.essential
 def test_promotion_changes_nothing_while_a_producer_runs(mirror, other):
     """It writes when the records were complete, while the offsets of groups are copied."""
     writer = producer(other.direct, linger_ms=0)

@@ -24,7 +24,7 @@ from millstream.broker.extensions.setup import apply_setup, read_setup
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.records import Record
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
 WAIT_S = 60
 LINES = [f"key{number}:value{number}" for number in range(300)]
@@ -63,6 +63,7 @@ def lines(broker, topic):
     return sorted((message.key() + b":" + message.value()).decode() for message in messages(broker, topic))
 
 
+@pytest.mark.essential
 def test_records_are_those_that_produce_would_write(apply, broker, topic):
     records = [
         {"key": f"Zoë{n}", "value": None if n else "x", "headers": [{"key": "h", "value": "1"}]} for n in range(9)
@@ -83,6 +84,7 @@ def test_records_are_those_that_produce_would_write(apply, broker, topic):
     assert applied == produced
 
 
+@pytest.mark.essential
 def test_records_are_not_written_again_after_the_topic_was_emptied_or_changed(apply, broker, topic):
     apply(broker, setup_text(topic))
     assert apply(broker, setup_text(topic)) == ("", "Nothing to change.\n")
@@ -143,7 +145,6 @@ def test_runs_at_the_same_time_write_each_record_once(apply, broker, topic):
     assert lines(broker, topic) == sorted(LINES)
 
 
-@pytest.mark.exhaustive
 def test_runs_at_the_same_time_write_each_record_once_on_three_nodes(apply):
     with millstream.Cluster(nodes=3) as cluster:
         for topic in "abcde":
@@ -202,6 +203,7 @@ def write_others(broker, topic, *options):
     return others
 
 
+@pytest.mark.essential
 def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
     kill_a_run(broker, topic)
     others = write_others(broker, topic)

@@ -21,7 +21,7 @@ from support.processes.secure_broker import SecureBroker
 import millstream
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
 AUTHORIZER = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 SETUP = """\
@@ -75,6 +75,7 @@ def partition_counts(bootstrap):
     return {name: len(topic.partitions) for name, topic in topics.items()}
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("processes", ["1", "2"])
 def test_ready_node_has_the_file_and_a_restart_writes_no_record_again(processes, file, tmp_path):
     settings = {"setup.file": str(file), "processes": processes}
@@ -105,6 +106,7 @@ def test_first_client_that_can_connect_finds_the_topics(file, tmp_path):
         broker.kill()
 
 
+@pytest.mark.essential
 def test_restart_restores_what_the_file_names_and_keeps_the_rest(file, start_broker, capfd):
     broker = start_broker({"setup.file": str(file)})
     for command in (
@@ -129,6 +131,7 @@ def test_restart_restores_what_the_file_names_and_keeps_the_rest(file, start_bro
     assert "topic orders has 5 partitions, not 3" in warnings
 
 
+@pytest.mark.essential
 def test_variable_creates_topics_but_changes_none(file, tmp_path):
     file.write_text("topics: {both: {partitions: 2}}")
     broker = BrokerProcess(tmp_path)
@@ -173,6 +176,7 @@ def test_mistake_stops_the_start_before_the_data_directory_exists(text, message,
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("processes", mostly_exhaustive(["1", "2"]))
 def test_mistake_at_a_restart_leaves_the_data_directory_as_it_was(processes, file, tmp_path):
     with BrokerProcess(tmp_path, {"processes": processes}, port=free_run_of_ports(2)) as broker:

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.groups import GroupWorld
 from support.groups.classic_clients import ClassicClient
 from support.groups.heartbeats import JOIN, HeartbeatClient
@@ -165,7 +166,7 @@ def run(seed: int) -> None:
         scenario.world.close()
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(SEEDS), by_default=4))
 def test_group_with_both_protocols_keeps_its_invariants(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # every group is large, so its assignments are computed in slices
         monkeypatch.setattr(AssignedGroup, "size_at_once", 0)

@@ -16,6 +16,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.groups import GroupWorld
 from support.groups.heartbeats import JOIN, LEAVE_FOR_NOW, REBALANCE_TIMEOUT_MS, HeartbeatClient
 from support.groups.random_group import CLIENTS_MAX, GROUP, RandomGroup
@@ -189,7 +190,7 @@ def subscription(client: HeartbeatClient) -> dict[str, object]:
     return {"subscribed_topic_names": client.topics, "subscribed_topic_regex": client.expression or ""}
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(SEEDS), by_default=10))
 def test_group_keeps_its_invariants(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # every group is large, so its assignments are computed in slices
         monkeypatch.setattr(AssignedGroup, "size_at_once", 0)

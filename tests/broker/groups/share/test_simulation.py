@@ -16,6 +16,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.groups import GroupWorld
 from support.groups.random_group import CLIENTS_MAX, GROUP, RandomGroup
 from support.groups.share_members import JOIN, ShareMember
@@ -158,7 +159,7 @@ async def _without_error(change: Coroutine[Any, Any, object]) -> None:
         await change
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(SEEDS), by_default=6))
 def test_group_keeps_its_invariants(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:  # compute all assignments in slices, as for large groups
         monkeypatch.setattr(AssignedGroup, "size_at_once", 0)

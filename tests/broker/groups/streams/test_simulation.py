@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.groups import GroupWorld
 from support.groups.random_group import CLIENTS_MAX, GROUP, RandomGroup
 from support.groups.streams import (
@@ -175,7 +176,7 @@ def check_copies(holders: Iterable[tuple[str, Iterable[AssignedTask]]]) -> None:
     assert all(count == 1 for count in in_process.values()), "a process has two copies of a task"
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", mostly_exhaustive(range(SEEDS), by_default=4))
 def test_group_keeps_its_invariants(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed % 2:
         monkeypatch.setattr(StreamsGroup, "size_at_once", 0)

@@ -21,7 +21,7 @@ from millstream.broker.tools.bench.run import run_benchmark
 from millstream.broker.tools.bench.target import NO_LIMIT, UNKNOWN_DURABILITY, durability_of
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
 SHORT = ["-n", "60", "-c", "3"]
 ENDLESS = ["-d", "10m", "-w", "0s", "-c", "1", "-p", "1"]
@@ -73,6 +73,7 @@ def test_result_begins_with_what_was_measured_on_all_brokers(command, client):
     assert topics_of(client) == []
 
 
+@pytest.mark.essential
 def test_json_is_all_of_stdout_and_equals_the_file(command, client, tmp_path):
     files = ["--json-output", str(tmp_path / "result.json"), "--report", str(tmp_path / "report")]
 
@@ -113,6 +114,7 @@ def test_consume_mode_writes_its_own_records_when_no_topic_is_named(command, cli
     assert topics_of(client) == []
 
 
+@pytest.mark.essential
 def test_topic_is_removed_when_the_run_fails(command, client):
     failed = run(command, *SHORT, "-p", "3", "--partitions-per-request", "2", status=1)
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from support.bench.wire_server import WireServer, keep, options_of, produce
+from support.exhaustive import mostly_exhaustive
 
 from laboratory.cluster_servers import ClusterServers
 from laboratory.failover import GAP_LIMIT_S, LeaderKiller, gaps_of_kills
@@ -42,7 +43,7 @@ def drop_connection() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("changes", KINDS, ids=str)
+@pytest.mark.parametrize("changes", mostly_exhaustive(KINDS), ids=str)
 def test_producers_continue_when_the_leader_moves(changes: dict[str, object]) -> None:
     with WireServer() as first, WireServer(follow=first) as second:
         first.error = at(20, first.resign)

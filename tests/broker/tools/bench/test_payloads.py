@@ -8,6 +8,7 @@ from statistics import fmean
 
 import pytest
 from support.bench.wire_server import WireServer, keep, options_of, produce
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.client.consumer import fetch
 from millstream.broker.tools.bench.cluster import BenchError, new_client
@@ -51,7 +52,7 @@ def test_events_have_a_key_json_of_varying_size_and_headers():
     assert {tuple(dict(each)) for each in headers} == {("traceparent", "content-type")}
 
 
-@pytest.mark.parametrize("codec", COMPRESSIONS)
+@pytest.mark.parametrize("codec", mostly_exhaustive(COMPRESSIONS))
 def test_events_are_read_back_with_every_codec(broker, topic, codec):
     result, stored = run(broker, topic, payload_pattern="events", records_per_request=10, compression=codec)
 
@@ -62,12 +63,14 @@ def test_events_are_read_back_with_every_codec(broker, topic, codec):
 
 @pytest.mark.parametrize(
     "options",
-    [
-        {},
-        {"records_per_request": 3, "idempotent": True},
-        {"topic_configs": {"compression.type": "gzip"}},
-        {"client": "librdkafka"},
-    ],
+    mostly_exhaustive(
+        [
+            {},
+            {"records_per_request": 3, "idempotent": True},
+            {"topic_configs": {"compression.type": "gzip"}},
+            {"client": "librdkafka"},
+        ]
+    ),
     ids=str,
 )
 def test_every_line_of_a_file_is_sent_unchanged_with_the_headers(broker, topic, tmp_path, options):
@@ -85,6 +88,7 @@ def test_every_line_of_a_file_is_sent_unchanged_with_the_headers(broker, topic, 
         ]
 
 
+@pytest.mark.exhaustive
 def test_round_trip_of_events_has_latencies(broker, topic):
     options = BenchOptions(
         bootstrap_servers=broker.bootstrap, topic=topic, mode="round-trip", concurrency=2, warmup_s=0.0, duration_s=0.5,

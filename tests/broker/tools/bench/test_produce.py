@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 from support.bench.wire_server import Store, WireServer, keep, options_of, produce
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.tools.bench.payload import IDENTITY
 from millstream.broker.tools.bench.report import write_report
@@ -42,15 +43,18 @@ def at_batch(number: int, fault: Store) -> Store:
 
 @pytest.mark.parametrize(
     "changes",
-    [
-        {},
-        {"in_flight": 5},
-        {"partitions_per_request": 2, "records_per_request": 3, "message_count": 60},
-        {"processes": 2, "concurrency": 4},
-        {"compression": "lz4", "records_per_request": 2},
-        {"rate_limit": 400.0},
-        {"acks": -1, "idempotent": True},
-    ],
+    mostly_exhaustive(
+        [
+            {},
+            {"in_flight": 5},
+            {"partitions_per_request": 2, "records_per_request": 3, "message_count": 60},
+            {"processes": 2, "concurrency": 4},
+            {"compression": "lz4", "records_per_request": 2},
+            {"rate_limit": 400.0},
+            {"acks": -1, "idempotent": True},
+        ],
+        by_default=2,
+    ),
     ids=str,
 )
 def test_all_acknowledged_records_are_read_back(changes: dict[str, object]) -> None:
@@ -117,7 +121,7 @@ def test_rejected_record_is_a_failure_and_not_lost() -> None:
     assert result.load.errors == {"6": 1}
 
 
-@pytest.mark.parametrize("in_flight", [1, 3])
+@pytest.mark.parametrize("in_flight", mostly_exhaustive([3, 1]))
 @pytest.mark.parametrize(
     "distort, error",
     [

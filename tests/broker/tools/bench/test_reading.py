@@ -7,6 +7,7 @@ import time
 
 import pytest
 from support.bench.wire_server import WireServer, options_of
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.client.topics import create_topic
 from millstream.broker.tools.bench.cluster import BenchError, new_client
@@ -103,7 +104,9 @@ def test_timestamp_reader_skips_batches_without_a_send_time() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("changes", [{"consumers": 1}, {"consumers": 2}, {"consumers": 2, "processes": 2}], ids=str)
+@pytest.mark.parametrize(
+    "changes", mostly_exhaustive([{"consumers": 1}, {"consumers": 2}, {"consumers": 2, "processes": 2}]), ids=str
+)
 def test_consumers_together_read_message_count_records(changes: dict[str, object]) -> None:
     with WireServer() as server:
         run_benchmark(options_of(server), SilentObserver())

@@ -48,7 +48,7 @@ def brokers_seen_by(port: int) -> list[int]:
         client.close()
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_example_files_start_a_cluster(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     first_port = free_run_of_ports(6)
     names = []

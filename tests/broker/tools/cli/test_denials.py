@@ -88,6 +88,7 @@ def test_login_of_a_command_does_not_apply_to_the_next_one(call, secured, capfd)
     assert "if it needs TLS or a login, use --command-config" in capfd.readouterr().err
 
 
+@pytest.mark.exhaustive
 def test_bench_runs_with_permissions_for_only_its_usual_topic(call, tmp_path):
     operations = [word for name in ("create", "write", "read") for word in ("--operation", name)]
     call("admin", ["acls", "create", "--allow", "User:alice", "--topic", "millstream-bench", *operations])

@@ -26,6 +26,8 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopic,
 )
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 PARTITIONS = 4
 WAIT_S = 60
 
@@ -147,6 +149,7 @@ def test_member_takes_over_partitions_when_another_is_killed(group: GroupOfProce
     group.wait_until_read(group.produce_to_all(), first)
 
 
+@pytest.mark.essential
 def test_member_commits_and_leaves_the_group_on_sigterm(group: GroupOfProcesses) -> None:
     first, second = group.start_two_members()
 
@@ -169,7 +172,6 @@ def test_member_commits_periodically_with_follow(group: GroupOfProcesses) -> Non
             assert member.process.poll() is None
 
 
-@pytest.mark.exhaustive
 def test_member_reads_new_partitions_when_they_are_added(group: GroupOfProcesses, tmp_path: Path) -> None:
     member = group.start_member()
     group.wait_until_read(group.produce_to_all(), member)
@@ -182,7 +184,6 @@ def test_member_reads_new_partitions_when_they_are_added(group: GroupOfProcesses
     group.wait_until_read({"new"}, member)
 
 
-@pytest.mark.exhaustive
 def test_members_continue_when_their_coordinator_is_killed(topic: str, tmp_path: Path) -> None:
     with ClusterProcess(tmp_path) as cluster, group_of(cluster.bootstrap, topic, tmp_path) as group:
         with client_of(cluster.bootstrap) as client:
@@ -215,6 +216,7 @@ def test_group_resumes_at_the_earliest_record_when_its_next_one_was_deleted(
     assert capfd.readouterr().out == "three\n"
 
 
+@pytest.mark.essential
 def test_range_assignor_divides_each_topic_among_its_subscribers() -> None:
     assignments = assign_ranges({"b": ["orders"], "a": ["orders", "bills"], "c": ["bills"]}, {"orders": 5, "bills": 1})
     assert {

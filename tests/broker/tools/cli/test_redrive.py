@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.log import records_of
 from support.processes.raw_client import RawClient
 
@@ -125,7 +126,7 @@ def test_some_records_go_back_first_when_there_is_a_filter(
     assert queue.returned() == {b"job %d" % number: 1 for number in range(JOBS)}
 
 
-@pytest.mark.parametrize("served", [False, True])
+@pytest.mark.parametrize("served", mostly_exhaustive([True, False]))
 @pytest.mark.parametrize(
     ("request_type", "skip"), [(ProduceRequest, 1), (OffsetCommitRequest, 1), (OffsetCommitRequest, 2)]
 )

@@ -53,6 +53,7 @@ def test_serve_prints_address_and_guarantee_and_stops_on_ctrl_c(tmp_path: Path) 
     assert "Press Ctrl-C again to stop immediately" in errors
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("number", mostly_exhaustive([signal.SIGINT, signal.SIGTERM]), ids=lambda number: number.name)
 def test_serve_exits_immediately_on_a_second_signal(tmp_path: Path, number: signal.Signals) -> None:
     """After the first signal, the broker waits for a client that does not read its response."""
@@ -75,6 +76,7 @@ def test_serve_exits_immediately_on_a_second_signal(tmp_path: Path, number: sign
             assert process.wait(WAIT_S) == -number
 
 
+@pytest.mark.exhaustive
 def test_process_1_of_a_container_stops_on_sigterm_while_it_waits_for_a_controller(tmp_path: Path) -> None:
     """The system ignores SIGTERM for process 1 until the process handles it. The shell makes the same setting."""
     [missing] = free_ports(1)

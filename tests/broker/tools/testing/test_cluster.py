@@ -23,7 +23,7 @@ import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.protocol import ErrorCode, KafkaError
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 PATIENCE_S = 60.0
 
 
@@ -43,6 +43,7 @@ def accepts_connections(address: str) -> bool:
     return True
 
 
+@pytest.mark.essential
 def test_records_survive_when_their_leader_is_killed(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, partitions=1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
@@ -61,6 +62,7 @@ def test_records_survive_when_their_leader_is_killed(cluster: millstream.Cluster
     cluster.wait_until_in_sync(topic)
 
 
+@pytest.mark.essential
 def test_stopped_node_refuses_connections_and_keeps_its_port(cluster: millstream.Cluster) -> None:
     addresses = cluster.bootstrap.split(",")
     cluster.stop(3)
@@ -101,6 +103,7 @@ def test_creating_a_topic_waits_for_a_node_that_missed_its_heartbeats(cluster: m
     cluster.wait_until_in_sync(topic)
 
 
+@pytest.mark.essential
 def test_waits_until_a_group_has_its_members(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, partitions=2)
     cluster.produce(topic, [b"one", (b"key", b"two")])
@@ -117,6 +120,7 @@ def test_waits_until_a_group_has_its_members(cluster: millstream.Cluster, topic:
         cluster.wait_for_group(topic, members=2, timeout_s=0)
 
 
+@pytest.mark.essential
 def test_refused_requests_and_impossible_commands_say_why(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, configs={"retention.ms": 1000, "preallocate": False})
     with pytest.raises(KafkaError) as refused:
@@ -130,6 +134,7 @@ def test_refused_requests_and_impossible_commands_say_why(cluster: millstream.Cl
         millstream.Cluster().silence("Fetch")
 
 
+@pytest.mark.essential
 def test_values_are_produced_as_they_are_typed(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic)
 
@@ -146,17 +151,20 @@ def test_values_are_produced_as_they_are_typed(cluster: millstream.Cluster, topi
         millstream.produce(topic, b"one")
 
 
+@pytest.mark.essential
 def test_invalid_setting_is_named() -> None:
     with pytest.raises(millstream.ClusterError, match=r"num\.partitions=many is not valid"):
         millstream.Cluster(settings={"num.partitions": "many"}).start()
 
 
+@pytest.mark.essential
 def test_node_that_cannot_start_says_why_in_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(millstream.ClusterError, match=r"node 1 did not start: .*is a file"):
         millstream.Cluster(settings={"log.dirs": tmp_path / "file"}).start()
 
 
+@pytest.mark.essential
 def test_data_is_kept_only_when_the_test_fails() -> None:
     with millstream.Cluster() as passing:
         assert passing.directory.exists()

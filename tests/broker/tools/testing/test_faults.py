@@ -64,6 +64,7 @@ def test_lost_response_creates_a_duplicate_without_idempotence(
     assert values(cluster, topic) == [b"one"] * (1 if is_idempotent else 2)
 
 
+@pytest.mark.exhaustive
 def test_error_of_a_topic_is_in_the_list_of_all_topics_of_a_large_cluster(
     cluster: millstream.Cluster, topic: str
 ) -> None:

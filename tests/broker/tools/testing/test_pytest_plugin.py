@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.processes.application_tests import run_application_tests
 from support.processes.broker_process import BrokerProcess
 
@@ -99,7 +100,7 @@ def test_own_cluster(millstream_cluster):
 """
 
 
-@pytest.mark.parametrize("is_running", [False, True], ids=["own node", "running cluster"])
+@pytest.mark.parametrize("is_running", mostly_exhaustive([False, True]), ids=["own node", "running cluster"])
 def test_all_clusters_begin_with_the_setup_file(is_running: bool, broker: BrokerProcess, tmp_path: Path) -> None:
     pytest.importorskip("pytest_asyncio")
     (tmp_path / "test_application.py").write_text(TESTS_WITH_A_SETUP)

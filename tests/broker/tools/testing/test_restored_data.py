@@ -18,7 +18,7 @@ import millstream
 from millstream.broker.extensions.backup.cloning import clone_backup
 from millstream.broker.tools.cli.app import run
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 TIMEOUT_S = 60.0
 # Older than the retention of the topic.
 OLD_MS = 1_600_000_000_000
@@ -46,6 +46,7 @@ def fingerprint(directory: Path) -> dict[str, tuple[int, str]]:
     return {str(path): (path.stat().st_mtime_ns, sha256(path.read_bytes()).hexdigest()) for path in files}
 
 
+@pytest.mark.essential
 def test_every_cluster_begins_with_the_records_and_offsets_of_the_backup(backup: Path) -> None:
     for _ in range(2):
         with millstream.Cluster(restore=backup) as cluster:
@@ -85,6 +86,7 @@ def test_every_node_has_a_replica(backup: Path) -> None:
         assert len(cluster.records("orders")) == 52
 
 
+@pytest.mark.essential
 def test_missing_damaged_and_newer_backups_are_refused_with_the_reason(backup: Path, tmp_path: Path) -> None:
     def refusal(of: Path) -> str:
         with pytest.raises(millstream.ClusterError) as refused:
@@ -106,6 +108,7 @@ def test_missing_damaged_and_newer_backups_are_refused_with_the_reason(backup: P
     assert "has format 3: restore it with the version that wrote it" in refusal(copy)
 
 
+@pytest.mark.essential
 def test_directory_with_data_is_not_overwritten(backup: Path, tmp_path: Path) -> None:
     with millstream.Cluster(directory=tmp_path / "kept") as cluster:
         cluster.produce("payments", ["one"])
