@@ -128,10 +128,6 @@ class IndexFile:
             return bytes(self._entries[start:end])
         return self.disk.pread(self.path, end - start, start)
 
-    def append_entry(self, *values: int) -> None:
-        entries = self._entries if self._entries is not None else self.load()
-        entries += self.entry.pack(*values)
-
     def floor_slot(self, field: int, target: int) -> int:
         """Returns the last slot whose `field` is at most `target`, or -1 if there is none."""
         return bisect_right(range(self.entry_count()), target, key=lambda slot: self.read_entry(slot)[field]) - 1
@@ -163,7 +159,8 @@ class OffsetIndex(IndexFile):
         super().__init__(disk, path, base_offset, OFFSET_ENTRY)
 
     def append(self, last_offset: int, position: int) -> None:
-        self.append_entry(last_offset - self.base_offset, position)
+        entries = self._entries or self.load()
+        entries += OFFSET_ENTRY.pack(last_offset - self.base_offset, position)
 
     def floor(self, offset: int) -> tuple[int, int]:
         """Returns (last offset, position) of the last indexed batch that ends at or before `offset`, or (base offset,
@@ -222,7 +219,8 @@ class TimeIndex(IndexFile):
         """Add an entry: records up to `offset` have at most this timestamp. Ignored unless both values increase."""
         last_timestamp, last_offset = self.last()
         if timestamp > last_timestamp and (offset > last_offset or not self.entry_count()):
-            self.append_entry(timestamp, offset - self.base_offset)
+            entries = self._entries or self.load()
+            entries += TIME_ENTRY.pack(timestamp, offset - self.base_offset)
 
     def last(self) -> tuple[int, int]:
         """Returns (timestamp, offset) of the last entry, or (-1, base offset)."""

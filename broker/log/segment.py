@@ -172,13 +172,16 @@ class Segment:
         position, max_timestamp, since = self._size_bytes, self._max_timestamp, self._bytes_since_entry
         if position is None or max_timestamp is None:
             position, max_timestamp = self.size_bytes, self.max_timestamp
+        noted_timestamp = NO_TIMESTAMP
         for last_offset, size, timestamp in batches:
             if timestamp > max_timestamp:
                 max_timestamp = timestamp
                 self.offset_of_max_timestamp = last_offset
             if since > interval_bytes:
                 self.offset_index.append(last_offset, position)
-                self.time_index.append_if_later(max_timestamp, self.offset_of_max_timestamp)
+                if max_timestamp > noted_timestamp:
+                    self.time_index.append_if_later(max_timestamp, self.offset_of_max_timestamp)
+                    noted_timestamp = max_timestamp
                 since = 0
             position += size
             since += size

@@ -374,7 +374,7 @@ class Connection(asyncio.Protocol):
             self._flush_scheduled = True
             self.dispatcher.flush_soon(self)
 
-    def send_short(self, pending: PendingResponse, frame: bytes) -> None:
+    def send_short(self, pending: PendingResponse, frame: bytes | bytearray) -> None:
         """Complete a request with a response of a few bytes. It is sent at once if nothing else waits. Hot path."""
         in_flight, transport = self._in_flight, self._transport
         is_alone = len(in_flight) == 1 and not (self._waiting or self._unsent or self._reading_paused or self._draining)

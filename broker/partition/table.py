@@ -444,11 +444,14 @@ class PartitionTable:
         self._on_isr_change(partition)
 
     def references(self) -> Committer | None:
-        if self._changing_files is None or finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
+        committer = self.durability.references
+        if committer is None or self._changing_files is None:
+            return None
+        if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
         # A backup that begins later copies what was written so far.
         with self._changing_files() as is_allowed:
-            return self.durability.references if is_allowed else None
+            return committer if is_allowed else None
 
     @property
     def commit_waiter_count(self) -> int:

@@ -41,6 +41,7 @@ class Compression(IntEnum):
 
 
 _BY_ID = tuple(Compression)
+_LZ4 = Compression.LZ4  # for the hot path: an attribute of an enum is slow to read
 _STREAM_READERS = {
     Compression.GZIP: cramjam.gzip.decompress_into,
     Compression.LZ4: cramjam.lz4.decompress_into,
@@ -138,7 +139,7 @@ def decompress_into(codec: Compression, data: Buffer, output: memoryview) -> int
 
     Raises INVALID_RECORD for a malformed stream, and BatchTooLarge if the result does not fit.
     """
-    if codec is Compression.LZ4:
+    if codec is _LZ4:
         size = read_plain_frame(data, output)
         if size is not None:
             return size

@@ -28,6 +28,12 @@ _BLOCK_BYTES = 64 * 1024
 _UNCOMPRESSED_BIT = 1 << 31
 _SIZE = Struct("<I")
 _END = _SIZE.pack(0)
+_SIZE_MASK = _UNCOMPRESSED_BIT - 1
+_FIRST_BLOCK_START = len(_HEAD) + 4
+_unpack_size = _SIZE.unpack_from
+_unpack_block = Struct("<II").unpack_from  # the size of a block, and its first four bytes
+_unpack_first_block = Struct("<7sII").unpack_from  # the same after `_HEAD`
+_decompress_block_into = cramjam.lz4.decompress_block_into
 
 # FLG: version (2 bits), independent blocks, block checksums, content size, content checksum, 0, dictionary id.
 _BLOCK_CHECKSUMS, _CONTENT_SIZE, _CONTENT_CHECKSUM = 0x10, 0x08, 0x04
@@ -57,37 +63,37 @@ def write_plain_frame(data: bytes, level: int | None) -> bytes:
 def read_plain_frame(data: Buffer, output: memoryview) -> int | None:
     """Decompress a frame of this form into `output`, and return the size.
 
-    Returns None for any other frame, a malformed one or one that does not fit. The caller then uses the general reader,
-    which decompresses the frame or reports the error.
+    Returns None for any other frame, and for one that is empty, malformed or too large. The caller then uses the
+    general reader, which decompresses the frame or reports the error.
     """
-    view = memoryview(data)
-    if view[:7] != _HEAD:
-        return None
-    at, written = 7, 0
+    # Hot path: once per batch, which usually has one block.
+    start, end_of_blocks, written = _FIRST_BLOCK_START, len(data) - 4, 0
+    size: int
     try:
-        (size,) = _SIZE.unpack_from(view, at)
-        while size:
-            start = at + 4
-            at = start + (size & ~_UNCOMPRESSED_BIT)
-            # Read this first: it fails if the block is incomplete.
-            (following,) = _SIZE.unpack_from(view, at)
+        head, size, first_word = _unpack_first_block(data)
+        if head != _HEAD or _unpack_size(data, end_of_blocks)[0]:
+            return None
+        while (end := start + (size & _SIZE_MASK)) <= end_of_blocks:
             room = output[written : written + _BLOCK_BYTES]
-            if size & _UNCOMPRESSED_BIT:
-                size = at - start
+            if size >= _UNCOMPRESSED_BIT:
+                size = end - start
                 if size > len(room):
                     return None
-                room[:size] = view[start:at]
-            elif _SIZE.unpack_from(view, start)[0] <= _BLOCK_BYTES:
+                room[:size] = data[start:end]
+            elif first_word <= _BLOCK_BYTES or not size:
                 return None  # cramjam would also accept these bytes as a size in front of the block, but no consumer
             else:
-                size = cramjam.lz4.decompress_block_into(view[start:at], room)
+                size = _decompress_block_into(data[start:end], room)
             if not size:
                 return None
             written += size
-            size = following
+            if end == end_of_blocks:
+                return written
+            size, first_word = _unpack_block(data, end)
+            start = end + 4
     except (error, cramjam.DecompressionError):
-        return None
-    return written if at + 4 == len(view) else None
+        pass
+    return None
 
 
 def require_java_frame(data: Buffer) -> None:

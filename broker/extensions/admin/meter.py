@@ -252,7 +252,7 @@ class _TimedConnection:
         self._times.add(perf_counter() - self._began)
         self._connection.response_ready()
 
-    def send_short(self, pending: PendingResponse, frame: bytes, /) -> None:
+    def send_short(self, pending: PendingResponse, frame: bytes | bytearray, /) -> None:
         self._times.add(perf_counter() - self._began)
         self._connection.send_short(pending, frame)
 

@@ -126,8 +126,7 @@ class FastProduce(PendingProduce):
         response = self.response
         if response.connection.quotas.are_set:
             self._set_throttle_time(response.count_usage(_RESPONSE))
-        response.frame = self.encoded
-        response.connection.response_ready()
+        response.connection.send_short(response, self.encoded)
 
     def _set_throttle_time(self, throttle_ms: int) -> None:
         """Write the throttle time into the encoded response.

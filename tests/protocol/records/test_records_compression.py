@@ -15,6 +15,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import BatchTooLarge, Compression, compress, decompress
 from millstream.protocol.records.compression import REUSED_BYTES
 from millstream.protocol.records.legacy import with_kafka_0_8_checksum, with_standard_checksum, xxhash32_short
+from millstream.protocol.records.lz4_frame import read_plain_frame, require_java_frame
 
 PACKED = [codec for codec in Compression if codec is not Compression.NONE]
 TEXT = b"the quick brown fox " * 5000
@@ -187,6 +188,31 @@ def test_lz4_frames_of_other_libraries_are_read(options: dict[str, Any]) -> None
 def lz4_frame(block: bytes, *, is_packed: bool) -> bytes:
     size = len(block) | (0 if is_packed else 1 << 31)
     return compress(Compression.LZ4, b"")[:7] + size.to_bytes(4, "little") + block + bytes(4)
+
+
+@given(
+    blocks=st.lists(st.tuples(st.binary(min_size=1, max_size=40), st.booleans()), min_size=1, max_size=3),
+    damage=st.lists(st.tuples(st.integers(0, 150), st.integers(0, 2), st.binary(max_size=4)), max_size=2),
+)
+def test_lz4_reader_of_plain_frames_agrees_with_liblz4(
+    blocks: list[tuple[bytes, bool]], damage: list[tuple[int, int, bytes]]
+) -> None:
+    frame = bytearray(compress(Compression.LZ4, b"")[:7])
+    for data, is_packed in blocks:
+        block = bytes(cramjam.lz4.compress_block(b"text" + data, store_size=False)) if is_packed else data
+        frame += lz4_frame(block, is_packed=is_packed)[7:-4]
+    frame += bytes(4)
+    for place, length, replacement in damage:
+        position = place % (len(frame) + 1)
+        frame[position : position + length] = replacement
+    output = memoryview(bytearray(BYTES_MAX))
+
+    size = read_plain_frame(bytes(frame), output)
+
+    assert size is not None or damage
+    if size is not None:
+        require_java_frame(frame)
+        assert output[:size] == bytes(cramjam.lz4.decompress(frame))
 
 
 def test_lz4_fails_when_a_block_exceeds_64_kib() -> None:
