@@ -17,7 +17,9 @@ import trustme
 from millstream.broker.blocking_http import FAILURES, REDIRECTS_MAX, HttpClient, ResponseTooLarge, reason_of
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, RegistryRefused
+from millstream.broker.config import BrokerConfig, ConfigError
 from millstream.broker.network.http_client import exchange
+from millstream.broker.node.token_keys import DOCUMENT_BYTES_MAX, TokenKeySource
 from millstream.broker.security.login import LoginFailed
 from millstream.broker.security.oauth_client import TokenSource
 from millstream.broker.tools.cli.node_control import call_node
@@ -161,6 +163,28 @@ def test_registry_and_identity_provider_cannot_redirect(status):
         with pytest.raises(LoginFailed, match=r"there is no token from 127\.0\.0\.1: Moved"):
             TokenSource(server.url, LOGIN).token()
         assert not other.requests
+
+
+def keys_from(url):
+    async def fetch():
+        config = BrokerConfig.from_properties({"sasl.oauthbearer.jwks.endpoint.url": url})
+        settings = config.security_of("PLAINTEXT").settings
+        TokenKeySource(settings, loop=asyncio.get_running_loop()).close()
+
+    asyncio.run(fetch())
+
+
+@pytest.mark.parametrize(
+    ("sent", "reason"),
+    [
+        pytest.param(answer(status="404 Not Found"), "HTTP Error 404: Not Found", id="missing"),
+        pytest.param(answer(bytes(DOCUMENT_BYTES_MAX + 1)), "the document is too long", id="long"),
+        pytest.param(b"SSH-2.0\r\n", "SSH-2.0", id="not HTTP"),
+    ],
+)
+def test_source_of_keys_may_redirect_and_its_failure_is_explained(sent, reason):
+    with serving(redirect("/keys"), sent) as server, pytest.raises(ConfigError, match=f"no keys from .*: {reason}"):
+        keys_from(server.url)
 
 
 def test_registry_gets_the_login_and_the_path_of_its_address():
