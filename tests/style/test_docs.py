@@ -9,7 +9,7 @@ import re
 import pytest
 
 from millstream.broker.config import BROKER_DEFINITIONS
-from style.source_files import ROOT, product_files, script_files, text_files
+from style.source_files import PACKAGES, ROOT, product_files, script_files, text_files
 
 
 def test_generated_pages_are_up_to_date() -> None:
@@ -73,6 +73,16 @@ def test_source_files_that_the_documentation_and_comments_name_exist() -> None:
     names = [f"/{file.name}" for file in text_files()]
     exist = {name for _, name in named if any(existing.endswith(f"/{name}") for existing in names)}
     assert not [f"{place}: {name}" for place, name in named if name not in exist]
+
+
+def test_folders_that_the_documentation_names_exist() -> None:
+    """Only paths that begin with a folder at the top of the checkout: others can be in a data directory."""
+    folder = re.compile(rf"`((?:{'|'.join(PACKAGES[1:])}|docker|docs|examples|scripts|tests)/[\w/-]+)`")
+    named = [
+        (page.name, name) for page in text_files() if page.path.suffix == ".md" for name in folder.findall(page.text)
+    ]
+    assert named
+    assert not [f"{page}: {name}" for page, name in named if not (ROOT / name).exists()]
 
 
 def anchors(text: str) -> set[str]:
