@@ -22,10 +22,9 @@ import asyncio
 import logging
 from collections import Counter
 from dataclasses import astuple
-from typing import TYPE_CHECKING
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.partition import IsolationLevel, Partition
+from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC
 from millstream.broker.services import Services
@@ -40,9 +39,6 @@ from millstream.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from millstream.wal import StorageError
-
-if TYPE_CHECKING:
-    from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 
 logger = logging.getLogger(__name__)
 
@@ -195,14 +191,14 @@ def _search(partition: Partition, timestamp: int, isolation: IsolationLevel | No
 
 
 async def _search_remote_log(
-    copies: RemoteReader, partition: Partition, timestamp: int, isolation: IsolationLevel | None
+    remote: RemoteRecords, partition: Partition, timestamp: int, isolation: IsolationLevel | None
 ) -> Found:
     """Search all records of a partition. The oldest are only in object storage."""
     if timestamp == MAX_TIMESTAMP:
-        newest = await copies.offset_of_max_timestamp(partition)
+        newest = await remote.offset_of_max_timestamp(partition)
         local = _search(partition, timestamp, isolation)
         return local if newest is None or newest.timestamp <= local[1] else astuple(newest)
-    found = await copies.offset_for_timestamp(partition, timestamp)
+    found = await remote.offset_for_timestamp(partition, timestamp)
     return _search(partition, timestamp, isolation) if found is None else astuple(found)
 
 

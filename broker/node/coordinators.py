@@ -1,14 +1,14 @@
-"""The coordinators of a node: for groups, transactions, share groups and the schema registry."""
+"""The coordinators of a node: for groups, transactions and share groups, and those of optional parts."""
 
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING
 
 from millstream.broker.controller import NewTopic
-from millstream.broker.coordination import CoordinatorRegistry, LazyCoordinator
+from millstream.broker.coordination import Coordinator, CoordinatorRegistry, LazyCoordinator
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.queues import expired_lock_findings
@@ -23,13 +23,11 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
-from millstream.broker.node.optional_parts import build_schema_registry
-from millstream.broker.partition import LargeBatches, PartitionTable
+from millstream.broker.partition import LargeBatches, PartitionTable, TieredStorage
 from millstream.broker.request import internal_session
 from millstream.broker.transactions import BrokerChannel, MarkerWriter, TransactionCoordinator
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.tiering.tiering import Tiering
     from millstream.broker.share_coordinator import ShareCoordinator, ShareStateClient
     from millstream.broker.share_coordinator.reminders import Reminders
     from millstream.broker.share_partitions import SharePartitionManager
@@ -42,7 +40,8 @@ class Coordinators:
         metadata: MetadataServices,
         partitions: PartitionTable,
         large_batches: LargeBatches,
-        tiering: Tiering | None,
+        tiering: TieredStorage | None,
+        optional: Sequence[Coordinator],
     ) -> None:
         self._large_batches = large_batches
         self._core = core
@@ -76,10 +75,8 @@ class Coordinators:
             send_markers=self.transaction_channel.write_markers,
             marker_writer=MarkerWriter(partitions, publisher, self.groups, core.clock),
         )
-        self.schema_registry = build_schema_registry(core, metadata)
-        registries = [] if self.schema_registry is None else [self.schema_registry]
         share_coordinator = LazyCoordinator(SHARE_GROUP_STATE, self.share_coordinator)
-        self.registry = CoordinatorRegistry([self.groups, self.transactions, share_coordinator, *registries])
+        self.registry = CoordinatorRegistry([self.groups, self.transactions, share_coordinator, *optional])
         partitions.on_leadership(self.registry.leadership_changed)
         publisher.subscribe(self._find_added_partitions)
 

@@ -1,23 +1,28 @@
-"""The state dump that `kill -USR1` writes to the log.
+"""What a node logs about its state: the dump for `kill -USR1`, and a warning at its start.
 
-It contains counts, names and source locations, but no records and no settings. The length of every list is limited.
+Both contain counts, names and source locations, but no records and no settings. The length of every list is limited.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from types import CoroutineType
 from typing import Any
 
 from millstream.broker.groups import GroupCoordinator
+from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import RaftQuorum
 from millstream.broker.network import Listener
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.wal import Journal
 
+logger = logging.getLogger(__name__)
+
 ENTRIES_MAX = 20
+TOPICS_NAMED_MAX = 5
 
 
 def describe_node(
@@ -118,3 +123,23 @@ def _limited(entries: Iterable[str]) -> Iterator[str]:
             more += 1
     if more:
         yield f"  and {more} more"
+
+
+def warn_of_single_replicas(image: MetadataImage) -> None:
+    """Log topics that have one replica in a cluster of several machines. Often they were created before the others
+    joined."""
+    if len(image.machines_of(image.brokers)) == 1:
+        return
+    names = [
+        name
+        for name, topic in image.topics_by_name.items()
+        if any(len(partition.replicas) == 1 for partition in topic.partitions)
+    ]
+    if names:
+        more = f" and {len(names) - TOPICS_NAMED_MAX} more" if len(names) > TOPICS_NAMED_MAX else ""
+        logger.warning(
+            "topics with a single replica: %s%s. Their partitions are unavailable while their node is stopped. Add "
+            "replicas with kafka-reassign-partitions",
+            ", ".join(sorted(names)[:TOPICS_NAMED_MAX]),
+            more,
+        )

@@ -6,12 +6,14 @@ Start:
 3. Bind the listeners and join the metadata quorum.
 4. Register as a broker. When the metadata image contains the registration, open the partitions, start leading or
    following them, and load group coordinators.
-5. Accept clients. The processes of one service wait for each other first, and a set-up file is applied (setup.py).
+5. Accept clients. The processes of one service wait for each other first, and a set-up file is applied.
 
 Stop:
 1. Move leadership to other brokers.
 2. Answer the waiting requests of group members, and finish the other requests.
 3. Stop background tasks, commit the remaining records and close the logs.
+
+Everything that a setting adds to the broker joins these steps through optional_parts.py.
 """
 
 from __future__ import annotations
@@ -20,36 +22,27 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING
 
-from millstream.broker import replication
-from millstream.broker.cluster import ClusterIdentity, Handover
+from millstream.broker.cluster import ClusterIdentity
 from millstream.broker.config import BrokerConfig, DynamicConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.fetching import FetchSessions, ReplicaSessions
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
-from millstream.broker.network import Api, ClientQuotas, Dispatcher
+from millstream.broker.network import Dispatcher
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
-from millstream.broker.node.diagnostics import describe_node
+from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
+from millstream.broker.node.handler_services import build_services
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import MetadataServices
-from millstream.broker.node.optional_parts import (
-    Mirroring,
-    build_admin_port,
-    build_fault_control,
-    build_meter,
-    build_telemetry,
-    http_tls,
-)
+from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.partition_services import PartitionServices
-from millstream.broker.node.security import NodeSecurity, build_authorizer
+from millstream.broker.node.security import NodeSecurity
 from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
 from millstream.broker.partition import Partition
@@ -58,20 +51,11 @@ from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.platform import Platform
 from millstream.broker.services import Services
-from millstream.broker.transactions import TransactionVerifier
 from millstream.wal import StorageError
-
-if TYPE_CHECKING:
-    from millstream.broker.extensions.admin.admin_port import AdminPort
-    from millstream.broker.extensions.faults.control import FaultControl
-    from millstream.broker.extensions.schemas.http_port import RegistryPort
-    from millstream.broker.extensions.schemas.registry import SchemaRegistry
 
 logger = logging.getLogger(__name__)
 
-FETCH_SESSION_IDS = 2**31 - 1
 CREATION_IDS = 2**63
-TOPICS_NAMED_MAX = 5
 # How often the log gets what is wrong with this node.
 HEALTH_CHECK_S = 60.0
 # At shutdown, how long the leadership stays here because requests wait for followers. If it moved, they would get an
@@ -98,7 +82,6 @@ class Node:
         on_checked: Callable[[], None] = lambda: None,
     ) -> None:
         self._on_checked = on_checked
-        self._other_processes = other_processes
         self._platform = platform or Platform()
         self._filesystem = self._platform.filesystem
         self._dynamic_config = DynamicConfig(config)
@@ -109,11 +92,7 @@ class Node:
         # Why the node requests its own stop after a disk failure. A clean `stop` is then impossible: call `leave`.
         self.failure = ""
         self._state = NodeState(waits_for_controller=config.is_broker)
-        # Optional parts, which exist only if their settings are set.
-        self._admin_port: AdminPort | None = None
-        self._registry_port: RegistryPort | None = None
-        self._fault_control: FaultControl | None = None
-        self._mirroring: Mirroring | None = None
+        self._optional = OptionalParts(config, self._platform, other_processes)
         self._services: Services
 
     async def start(self, before_clients: Callable[[], Awaitable[None]] | None = None) -> None:
@@ -127,25 +106,79 @@ class Node:
             logger.warning("processes=%s has no effect here: only `millstream serve` starts several", config.processes)
         self._descriptors = share_descriptors()
         self._lock = self._platform.lock_directory(config.data_directory)
-        self._publisher = MetadataPublisher()
-        loop = asyncio.get_running_loop()
-        self._core = NodeCore(
-            self._dynamic_config,
-            self._platform,
-            ExpiryClock(self._platform.clock, self._platform.uptime_ms),
-            self._publisher,
-            loop,
-            Slices(loop, now_ms=self._platform.working_ms),
-            EndOfIteration(loop),
-        )
+        self._build_core()
         self._security = NodeSecurity(self._dynamic_config.current, self._publisher, self._core.clock)
         self._listeners = NodeListeners(config, self._security, connections_max=self._descriptors.connections_max)
         try:
-            self._found = await check_start(config, self._platform, self._security, self._listeners, self._on_checked)
+            self._found = await check_start(
+                config, self._platform, self._security, self._listeners, self._optional, self._on_checked
+            )
         except BaseException:
             self._security.close()
             self._lock.release()
             raise
+        self._open_storage(config)
+        self._build_services(config)
+        await self._bind_listeners(config)
+        self._partition_services.committer.start()
+        await self._optional.before_joining(self._listeners)
+        await self._join_cluster(config)
+        self._start_background_tasks(config)
+        self._optional.after_joining(self._services, self._metadata_services)
+        if before_clients is not None:
+            await before_clients()
+        if not self._optional.has_setup:
+            await self._serve_clients()
+
+    async def set_up(self) -> None:
+        """Apply the set-up, if there is one. Returns earlier if a stop is requested.
+
+        Raises ConfigError if the cluster refuses it. The node still runs then."""
+        await self._optional.apply_setup(
+            self._services,
+            self._dispatcher,
+            endpoints=self.endpoints,
+            serve_brokers=partial(self._listeners.start, [self._services.config.inter_broker_listener_name]),
+            serve_clients=self._serve_clients,
+            stop_requested=self.stop_requested,
+        )
+
+    async def _serve_clients(self) -> None:
+        config = self._dynamic_config.static
+        await self._listeners.start([listener.name for listener in config.listeners])
+        self._state.serves_clients = True
+        await self._optional.serve_clients(self._listeners)
+        await self._health.log_changes()
+
+    async def leave(self) -> None:
+        """After a `failure`: move leadership to other brokers. Then end the process. The next start recovers."""
+        await self._metadata_services.lifecycle.shut_down()
+
+    async def stop(self) -> None:
+        self._state.serves_clients = False
+        self._optional.stop_serving_clients()
+        self._partitions.prepare_shutdown()
+        if self._metadata_services.lifecycle.other_active_brokers:
+            await self._hand_over()
+        # Before the listeners, which wait for the responses to all requests of group members.
+        self._coordinators.registry.close()
+        await self._finish_requests()
+        self._coordinators.close_channels()
+        self._handover.close()
+        await self._background.stop()
+        await self._optional.stop_background_work()
+        await self._partition_services.stop()
+        self._optional.close()
+        await self._metadata_services.stop()
+        for listener in self._listeners.for_metadata:
+            await listener.stop()
+        self._security.close()
+        self._partition_services.close()
+        self._lock.release()
+
+    # --- steps of the start ------------------------------------------------------------------------------------
+
+    def _open_storage(self, config: BrokerConfig) -> None:
         self._reserve = DiskReserve(config.data_directory, self._platform.reserve_bytes_max)
         make_room(self._filesystem, config.data_directory, self._reserve)
         self._lock.claim()
@@ -165,87 +198,6 @@ class Node:
             reserve=self._reserve,
         )
         self._reserve.restore()
-        self._build_services(config)
-        await self._bind_listeners(config)
-        self._partition_services.committer.start()
-        if self._admin_port is not None:
-            tls = http_tls(self._listeners.for_clients, is_enabled=config.admin_ssl_enable)
-            await self._admin_port.start(config.admin_host, config.admin_port, tls)
-        await self._join_cluster(config)
-        self._start_background_tasks(config)
-        if config.is_broker:
-            self._mirroring = Mirroring(self._services, self._metadata_services)
-        if before_clients is not None:
-            await before_clients()
-        if self._found.setup is None:
-            await self._serve_clients()
-
-    async def set_up(self) -> None:
-        """Apply the set-up, if there is one. Returns earlier if a stop is requested.
-
-        Raises ConfigError if the cluster refuses it. The node still runs then."""
-        if self._found.setup is None:
-            return
-        from millstream.broker.extensions.setup.node_setup import NodeSetup
-
-        await NodeSetup(
-            self._found.setup,
-            self._services,
-            self._dispatcher,
-            self._coordinators.schema_registry,
-            endpoints=self.endpoints,
-            former=self._found.metadata,
-        ).run(
-            serve_brokers=partial(self._listeners.start, [self._services.config.inter_broker_listener_name]),
-            serve_clients=self._serve_clients,
-            stop_requested=self.stop_requested,
-        )
-
-    async def _serve_clients(self) -> None:
-        config = self._dynamic_config.static
-        await self._listeners.start([listener.name for listener in config.listeners])
-        self._state.serves_clients = True
-        if self._registry_port is not None:
-            tls = http_tls(self._listeners.for_clients, is_enabled=config.schema_registry_ssl_enable)
-            await self._registry_port.start(config.schema_registry_host, config.schema_registry_port, tls)
-        if self._fault_control is not None:
-            await self._fault_control.start(config.test_control_port)
-        await self._health.log_changes()
-
-    async def leave(self) -> None:
-        """After a `failure`: move leadership to other brokers. Then end the process. The next start recovers."""
-        await self._metadata_services.lifecycle.shut_down()
-
-    async def stop(self) -> None:
-        self._state.serves_clients = False
-        if self._fault_control is not None:
-            self._fault_control.stop()
-        if self._registry_port is not None:
-            self._registry_port.stop()
-        self._partitions.prepare_shutdown()
-        if self._metadata_services.lifecycle.other_active_brokers:
-            await self._hand_over()
-        # Before the listeners, which wait for the responses to all requests of group members.
-        self._coordinators.registry.close()
-        await self._finish_requests()
-        self._coordinators.close_channels()
-        self._handover.close()
-        await self._background.stop()
-        if self._mirroring is not None:
-            await self._mirroring.stop()
-        if self._telemetry is not None:
-            await self._telemetry.stop()
-        await self._partition_services.stop()
-        if self._admin_port is not None:
-            self._admin_port.stop()
-        await self._metadata_services.stop()
-        for listener in self._listeners.for_metadata:
-            await listener.stop()
-        self._security.close()
-        self._partition_services.close()
-        self._lock.release()
-
-    # --- steps of the start ------------------------------------------------------------------------------------
 
     async def _bind_listeners(self, config: BrokerConfig) -> None:
         await self._listeners.bind(self._dispatcher, self._metadata_services.listeners, self._metadata_dispatcher)
@@ -297,7 +249,7 @@ class Node:
         # Coordinators must learn of deleted topics before partitions change leaders, see Coordinator.on_topics_deleted.
         self._publisher.subscribe(lambda delta, _: self._coordinators.registry.topics_deleted(delta.deleted_topics))
         self._publisher.subscribe(self._partitions.on_metadata_update)
-        _warn_of_single_replicas(image)
+        warn_of_single_replicas(image)
         if problem := unreadable_remote_logs(image, self._dynamic_config.static):
             self._fail(problem)
 
@@ -333,6 +285,19 @@ class Node:
 
     # --- building the services ---------------------------------------------------------------------------------
 
+    def _build_core(self) -> None:
+        self._publisher = MetadataPublisher()
+        loop = asyncio.get_running_loop()
+        self._core = NodeCore(
+            self._dynamic_config,
+            self._platform,
+            ExpiryClock(self._platform.clock, self._platform.uptime_ms),
+            self._publisher,
+            loop,
+            Slices(loop, now_ms=self._platform.working_ms),
+            EndOfIteration(loop),
+        )
+
     def _build_services(self, config: BrokerConfig) -> None:
         self._metadata_services = MetadataServices(
             self._core,
@@ -345,17 +310,16 @@ class Node:
             may_begin_cluster=not self._found.must_find_cluster,
             make_room=self._reserve.release,
         )
-        self._meter = build_meter(config)
         self._disk = Disk(
             self._filesystem, config.data_directory, monotonic_ms=self._core.clock.monotonic_ms, reserve=self._reserve
         )
-        commit = self._disk.watched(self._storage.journal.commit)
         self._partition_services = PartitionServices(
             self._core,
             self._storage,
             self._metadata_services,
-            commit=commit if self._meter is None else self._meter.measured_commit(commit),
+            commit=self._optional.measured(self._disk.watched(self._storage.journal.commit)),
             on_failure=self._storage_failed,
+            build_tiering=partial(self._optional.add_tiering, self._core, self._metadata_services),
         )
         self._partitions = self._partition_services.table
         self._partitions.write_large_once(self._lock.changing_files)
@@ -375,70 +339,21 @@ class Node:
             self._partitions,
             self._partition_services.large_batches,
             self._partition_services.tiering,
+            self._optional.add_coordinators(self._core, self._metadata_services),
         )
-        self._services = self._metadata_services.services = self._new_services(config)
-        self._connect_services()
-
-    def _new_services(self, config: BrokerConfig) -> Services:
-        metadata = self._metadata_services
-        self._handover = Handover(metadata.connection_to)
-        choose_id = partial(self._platform.rng.randrange, 1, FETCH_SESSION_IDS)
-        authorizer = build_authorizer(config, self._publisher, self._core.clock)
-        quotas = ClientQuotas(
-            self._core.clock,
-            authorizer=authorizer,
-            node_users=self._security.node_users,
-            node_listener=config.inter_broker_listener_name,
-        )
-        self._publisher.subscribe(lambda _, image: quotas.update(image.client_quotas))
-        return Services(
-            config=config,
-            clock=self._core.clock,
-            slices=self._core.slices,
-            metadata=self._publisher,
-            controller=metadata.controller,
-            partitions=self._partitions,
-            large_batches=self._partition_services.large_batches,
+        self._services = self._metadata_services.services = build_services(
+            self._core,
+            self._metadata_services,
+            self._partition_services,
+            self._coordinators,
             logs=self._storage.logs,
-            groups=self._coordinators.groups,
-            transactions=self._coordinators.transactions,
-            transaction_verifier=TransactionVerifier(
-                partitions=self._partitions,
-                publisher=self._publisher,
-                transactions=self._coordinators.transactions,
-                channel=self._coordinators.transaction_channel,
-            ),
-            share_coordinator=self._coordinators.share_coordinator,
-            share_partitions=self._coordinators.share_partitions,
-            share_partitions_in_use=self._coordinators.share_partitions_in_use,
-            connect=metadata.connection_to,
-            fetch_sessions=FetchSessions(config.max_incremental_fetch_session_cache_slots, choose_id=choose_id),
-            replica_sessions=ReplicaSessions(
-                choose_id=choose_id,
-                loop=self._core.loop,
-                throttle=self._partition_services.new_throttle(replication.LEADER),
-            ),
-            quorum=metadata.quorum,
-            members=metadata.members,
-            controller_senders=metadata.controller_senders,
-            brokers=metadata.brokers,
-            voters=metadata.voters,
-            features=metadata.features,
-            tokens=metadata.tokens,
-            forwarder=metadata.forwarder,
-            departures=metadata.departures,
-            handover=self._handover,
-            node_id=config.node_id,
             identity=self._identity,
-            quotas=quotas,
+            security=self._security,
             health=self._health,
-            log_checks=self._partition_services.log_checks,
-            security_between_brokers=self._security.security_of_brokers,
             state=self._state,
-            authorizer=authorizer,
-            node_users=self._security.node_users,
-            tiering=self._partition_services.tiering,
         )
+        self._handover = self._services.handover
+        self._connect_services()
 
     def _connect_services(self) -> None:
         self._partitions.on_write_failed(self._write_refused)
@@ -464,54 +379,28 @@ class Node:
             remote_end_offset=self._partition_services.remote_end_offset,
         )
         self._partition_services.log_checks.use(self._housekeeping)
-        registry = self._coordinators.schema_registry
-        apis = APIS if registry is None else self._serve_schema_registry(registry)
-        self._telemetry = build_telemetry(self._core)
-        if self._telemetry is not None:
-            apis = self._telemetry.with_telemetry(apis)
-        self._fault_control = build_fault_control(
-            self._dynamic_config.static, self._housekeeping, self._coordinators.share_partitions
-        )
-        if self._fault_control is not None:
-            apis = self._fault_control.apis(apis)
+        apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)
         self._dispatcher = dispatcher(apis, quotas=self._services.quotas)
         metadata_apis = CONTROLLER_APIS if self._dynamic_config.static.is_controller else NODE_APIS
         self._metadata_dispatcher = dispatcher(metadata_apis, pipelined=NODE_APIS.keys())
-        if self._meter is not None:
-            meter = self._meter
-            self._admin_port = build_admin_port(
-                meter,
-                self._services,
-                self._listeners.for_clients,
-                registry,
-                count_requests=lambda: self._dispatcher.replace_apis(meter.apis(apis)),
-                other_processes=self._other_processes,
-            )
-
-    def _serve_schema_registry(self, registry: SchemaRegistry) -> Mapping[int, Api]:
-        """Returns the APIs of this node with the one that other nodes use for the registry."""
-        from millstream.broker.extensions.schemas.http_port import RegistryPort, with_registry
-
-        self._registry_port = RegistryPort(registry, self._services)
-        self._partitions.on_leadership(registry.reserve)
-        return with_registry(APIS, registry)
+        self._optional.add_admin_port(apis, self._dispatcher, self._services, self._listeners)
 
     # --- state -------------------------------------------------------------------------------------------------
 
     @property
     def console_url(self) -> str:
         """Where people find the console. Empty if it is off."""
-        return "" if self._admin_port is None else self._admin_port.console_url
+        return self._optional.console_url
 
     @property
     def admin_port(self) -> int:
         """The number of the admin port, or -1 if it is off."""
-        return -1 if self._admin_port is None else self._admin_port.port
+        return self._optional.admin_port
 
     @property
     def schema_registry_url(self) -> str:
         """Where clients find the schema registry. Empty if it is off."""
-        return "" if self._registry_port is None else self._registry_port.url
+        return self._optional.schema_registry_url
 
     def _set_isolated(self, is_isolated: bool) -> None:
         """An isolated broker cannot reach the controller. Others may lead its partitions, so it must not serve them."""
@@ -567,24 +456,4 @@ class Node:
             groups=self._coordinators.groups,
             quorum=self._metadata_services.quorum,
             journal=self._storage.journal,
-        )
-
-
-def _warn_of_single_replicas(image: MetadataImage) -> None:
-    """Log topics that have one replica in a cluster of several machines. Often they were created before the others
-    joined."""
-    if len(image.machines_of(image.brokers)) == 1:
-        return
-    names = [
-        name
-        for name, topic in image.topics_by_name.items()
-        if any(len(partition.replicas) == 1 for partition in topic.partitions)
-    ]
-    if names:
-        more = f" and {len(names) - TOPICS_NAMED_MAX} more" if len(names) > TOPICS_NAMED_MAX else ""
-        logger.warning(
-            "topics with a single replica: %s%s. Their partitions are unavailable while their node is stopped. Add "
-            "replicas with kafka-reassign-partitions",
-            ", ".join(sorted(names)[:TOPICS_NAMED_MAX]),
-            more,
         )

@@ -1,18 +1,25 @@
-"""Builds the parts of a node that a setting turns on. A node without them does not import them."""
+"""The parts of a node that a setting turns on. This is the only module of the broker that knows the extensions.
+
+A node does not import a part that is off.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import ssl
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
+from millstream.broker.cluster import stands_alone
 from millstream.broker.config import BrokerConfig
-from millstream.broker.metadata import MetadataImage
-from millstream.broker.network import Listener
+from millstream.broker.coordination import Coordinator
+from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
+from millstream.broker.network import Address, Api, Dispatcher, Listener
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.housekeeping import Housekeeping
+from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import MetadataServices
-from millstream.broker.partition import PartitionTable
+from millstream.broker.partition import PartitionTable, TieredStorage
 from millstream.broker.platform.platform import Platform
 from millstream.broker.services import Services
 
@@ -22,11 +29,184 @@ if TYPE_CHECKING:
     from millstream.broker.extensions.console.console import Console
     from millstream.broker.extensions.faults.control import FaultControl
     from millstream.broker.extensions.mirrors.mirrors import Mirrors
+    from millstream.broker.extensions.schemas.http_port import RegistryPort
     from millstream.broker.extensions.schemas.registry import SchemaRegistry
+    from millstream.broker.extensions.setup.node_checks import StartSetup
     from millstream.broker.extensions.telemetry.apis import ClientTelemetry
     from millstream.broker.extensions.tiering.object_store import ObjectStore
     from millstream.broker.extensions.tiering.tiering import Tiering
     from millstream.broker.share_partitions import SharePartitionManager
+
+
+class OptionalParts:
+    """Owns the optional parts of one node. The node calls the methods in this order. Each skips the parts that are off.
+
+    `other_processes`: see `Node`."""
+
+    def __init__(self, config: BrokerConfig, platform: Platform, other_processes: Mapping[int, int] | None) -> None:
+        self._config = config
+        self._platform = platform
+        self._other_processes = other_processes
+        self._setup: StartSetup | None = None
+        # The metadata that the data directory had before this start.
+        self._former_metadata = EMPTY_IMAGE
+        self._meter: NodeMeter | None = None
+        self._tiering: Tiering | None = None
+        self._registry: SchemaRegistry | None = None
+        self._registry_port: RegistryPort | None = None
+        self._telemetry: ClientTelemetry | None = None
+        self._fault_control: FaultControl | None = None
+        self._admin_port: AdminPort | None = None
+        self._mirroring: Mirroring | None = None
+
+    # --- checks, before anything on the disk changes -----------------------------------------------------------
+
+    def check_setup(self, metadata: MetadataImage) -> None:
+        """Read the set-up, and compare it with the metadata in the data directory. Raises ConfigError."""
+        config = self._config
+        if not config.is_broker or not (config.setup_file or config.create_topics):
+            return
+        from millstream.broker.extensions.setup.node_checks import checked_setup
+
+        self._former_metadata = metadata
+        self._setup = checked_setup(
+            config,
+            metadata=metadata if stands_alone(config) else None,
+            brokers_max=1 if config.is_controller and not config.controller_listeners else None,
+        )
+
+    async def check_settings(self) -> None:
+        """Raises OSError if an HTTP port cannot be used, and ConfigError for wrong settings of the object store."""
+        await check_http_addresses(self._config)
+        build_object_store(self._config, self._platform)
+
+    # --- building ----------------------------------------------------------------------------------------------
+
+    def measured(self, commit: Callable[[], int]) -> Callable[[], int]:
+        """Returns the journal's `commit`, which is timed if the node has metrics."""
+        self._meter = build_meter(self._config)
+        return commit if self._meter is None else self._meter.measured_commit(commit)
+
+    def add_tiering(
+        self, core: NodeCore, metadata: MetadataServices, partitions: PartitionTable
+    ) -> TieredStorage | None:
+        """`PartitionServices` starts and stops it, together with replication."""
+        self._tiering = build_tiering(core, partitions, metadata)
+        return self._tiering
+
+    def add_coordinators(self, core: NodeCore, metadata: MetadataServices) -> list[Coordinator]:
+        self._registry = build_schema_registry(core, metadata)
+        return [] if self._registry is None else [self._registry]
+
+    def add_apis(
+        self, apis: Mapping[int, Api], core: NodeCore, services: Services, housekeeping: Housekeeping
+    ) -> Mapping[int, Api]:
+        """Returns `apis` with those that the parts add or wrap."""
+        if self._registry is not None:
+            from millstream.broker.extensions.schemas.http_port import RegistryPort, with_registry
+
+            self._registry_port = RegistryPort(self._registry, services)
+            services.partitions.on_leadership(self._registry.reserve)
+            apis = with_registry(apis, self._registry)
+        self._telemetry = build_telemetry(core)
+        if self._telemetry is not None:
+            apis = self._telemetry.with_telemetry(apis)
+        self._fault_control = build_fault_control(self._config, housekeeping, services.share_partitions)
+        if self._fault_control is not None:
+            apis = self._fault_control.apis(apis)
+        return apis
+
+    def add_admin_port(
+        self, apis: Mapping[int, Api], dispatcher: Dispatcher, services: Services, listeners: NodeListeners
+    ) -> None:
+        """`apis` are those of `dispatcher`. The admin port replaces them when it begins to count requests."""
+        meter = self._meter
+        if meter is not None:
+            self._admin_port = build_admin_port(
+                meter,
+                services,
+                listeners.for_clients,
+                self._registry,
+                self._tiering,
+                count_requests=lambda: dispatcher.replace_apis(meter.apis(apis)),
+                other_processes=self._other_processes,
+            )
+
+    # --- the start ---------------------------------------------------------------------------------------------
+
+    async def before_joining(self, listeners: NodeListeners) -> None:
+        """Open the admin port, so that health checks show what the node waits for."""
+        if self._admin_port is not None:
+            tls = http_tls(listeners.for_clients, is_enabled=self._config.admin_ssl_enable)
+            await self._admin_port.start(self._config.admin_host, self._config.admin_port, tls)
+
+    def after_joining(self, services: Services, metadata: MetadataServices) -> None:
+        if self._config.is_broker:
+            self._mirroring = Mirroring(services, metadata)
+
+    @property
+    def has_setup(self) -> bool:
+        return self._setup is not None
+
+    async def apply_setup(
+        self,
+        services: Services,
+        dispatcher: Dispatcher,
+        *,
+        endpoints: Mapping[str, Address],
+        serve_brokers: Callable[[], Awaitable[None]],
+        serve_clients: Callable[[], Awaitable[None]],
+        stop_requested: asyncio.Event,
+    ) -> None:
+        """The set-up decides when the listeners open. Raises ConfigError if the cluster refuses it."""
+        if self._setup is None:
+            return
+        from millstream.broker.extensions.setup.node_setup import NodeSetup
+
+        setup = NodeSetup(
+            self._setup, services, dispatcher, self._registry, endpoints=endpoints, former=self._former_metadata
+        )
+        await setup.run(serve_brokers=serve_brokers, serve_clients=serve_clients, stop_requested=stop_requested)
+
+    async def serve_clients(self, listeners: NodeListeners) -> None:
+        config = self._config
+        if self._registry_port is not None:
+            tls = http_tls(listeners.for_clients, is_enabled=config.schema_registry_ssl_enable)
+            await self._registry_port.start(config.schema_registry_host, config.schema_registry_port, tls)
+        if self._fault_control is not None:
+            await self._fault_control.start(config.test_control_port)
+
+    # --- the stop ----------------------------------------------------------------------------------------------
+
+    def stop_serving_clients(self) -> None:
+        if self._fault_control is not None:
+            self._fault_control.stop()
+        if self._registry_port is not None:
+            self._registry_port.stop()
+
+    async def stop_background_work(self) -> None:
+        if self._mirroring is not None:
+            await self._mirroring.stop()
+        if self._telemetry is not None:
+            await self._telemetry.stop()
+
+    def close(self) -> None:
+        if self._admin_port is not None:
+            self._admin_port.stop()
+
+    # --- addresses, see `Node` ---------------------------------------------------------------------------------
+
+    @property
+    def console_url(self) -> str:
+        return "" if self._admin_port is None else self._admin_port.console_url
+
+    @property
+    def admin_port(self) -> int:
+        return -1 if self._admin_port is None else self._admin_port.port
+
+    @property
+    def schema_registry_url(self) -> str:
+        return "" if self._registry_port is None else self._registry_port.url
 
 
 async def check_http_addresses(config: BrokerConfig) -> None:
@@ -60,6 +240,7 @@ def build_admin_port(
     services: Services,
     listeners: Sequence[Listener],
     registry: SchemaRegistry | None,
+    tiering: Tiering | None,
     *,
     count_requests: Callable[[], None],
     other_processes: Mapping[int, int] | None,
@@ -78,6 +259,7 @@ def build_admin_port(
         appended=AppendCounts(services.partitions),
         replica_changes=replica_changes,
         ask_registry=None if registry is None else registry.look_up,
+        tiering=tiering,
     )
     return AdminPort(sources, count_requests, _import_console, other_processes)
 

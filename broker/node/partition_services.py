@@ -14,7 +14,6 @@ from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
-from millstream.broker.node.optional_parts import build_tiering
 from millstream.broker.node.storage import Storage
 from millstream.broker.partition import (
     LargeBatches,
@@ -22,6 +21,7 @@ from millstream.broker.partition import (
     LogDirectorySync,
     Partition,
     PartitionTable,
+    TieredStorage,
     TruncationQueue,
 )
 from millstream.broker.platform.core_sharing import new_follower
@@ -41,6 +41,7 @@ class PartitionServices:
         *,
         commit: Callable[[], int] | None,
         on_failure: Callable[[Exception], None],
+        build_tiering: Callable[[PartitionTable], TieredStorage | None],
     ) -> None:
         self._core = core
         self._storage = storage
@@ -92,7 +93,7 @@ class PartitionServices:
             on_damage=self.log_checks.leader_sent_damage,
         )
         self._replication.on_unreachable_leaders(metadata.lifecycle.report_unreachable_leaders)
-        self.tiering = build_tiering(core, self.table, metadata)
+        self.tiering = build_tiering(self.table)
         if self.tiering is not None:
             self._replication.use_remote_logs(self.tiering.reader.earlier_records)
 
@@ -106,7 +107,7 @@ class PartitionServices:
         )
 
     def remote_end_offset(self, partition: Partition) -> int | None:
-        """Up to where a partition was copied to object storage. None if it is not copied."""
+        """The end of a partition's remote log. None if the partition is not tiered."""
         return None if self.tiering is None else self.tiering.remote_end_offset(partition)
 
     def findings(self) -> Iterator[Finding]:

@@ -20,8 +20,7 @@ import asyncio
 import os
 import shlex
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from dataclasses import dataclass
 
 from millstream.broker.cluster import find_cluster, member_addresses, stands_alone
 from millstream.broker.config import BrokerConfig
@@ -40,15 +39,12 @@ from millstream.broker.network import PeerConnector
 from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import metadata_listeners
 from millstream.broker.node.newer_formats import refuse_newer_entries, refuse_newer_files
-from millstream.broker.node.optional_parts import build_object_store, check_http_addresses
+from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
-
-if TYPE_CHECKING:
-    from millstream.broker.extensions.setup.node_checks import StartSetup
 
 METADATA, JOURNAL = "metadata", "journal"
 # A start writes a few small files, and the first entries of the metadata log.
@@ -59,15 +55,12 @@ KAFKAS_NAMES = frozenset({"__cluster_metadata-0", "bootstrap.checkpoint"})
 
 @dataclass(frozen=True, slots=True)
 class DataDirectory:
-    """What a node found in its data directory. `metadata` is empty without a metadata log.
-
-    `setup` is what the node has to apply, or None."""
+    """What a node found in its data directory. `metadata` is empty without a metadata log."""
 
     path: str
     properties: MetaProperties | None = None
     metadata: MetadataImage = EMPTY_IMAGE
     partitions: Sequence[str] = ()
-    setup: StartSetup | None = None
 
     @property
     def cluster_id(self) -> str:
@@ -90,6 +83,7 @@ async def check_start(
     platform: Platform,
     security: NodeSecurity,
     listeners: NodeListeners,
+    optional: OptionalParts,
     on_checked: Callable[[], None],
 ) -> DataDirectory:
     """Check everything that can prevent the start, and change nothing.
@@ -98,26 +92,14 @@ async def check_start(
 
     Raises WrongDirectory, UnknownMetadata, StorageError, ConfigError, and OSError if a port is in use."""
     found = check_data_directory(config, platform.filesystem)
-    if config.is_broker and (config.setup_file or config.create_topics):
-        found = replace(found, setup=_checked_setup(config, found))
+    optional.check_setup(found.metadata)
     on_checked()
     security.load()
     await listeners.check_addresses(metadata_listeners(config))
-    await check_http_addresses(config)
-    build_object_store(config, platform)
+    await optional.check_settings()
     if found.must_find_cluster:
         await _find_cluster(found, config, platform, security)
     return found
-
-
-def _checked_setup(config: BrokerConfig, found: DataDirectory) -> StartSetup:
-    from millstream.broker.extensions.setup.node_checks import checked_setup
-
-    return checked_setup(
-        config,
-        metadata=found.metadata if stands_alone(config) else None,
-        brokers_max=1 if config.is_controller and not config.controller_listeners else None,
-    )
 
 
 def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
@@ -195,8 +177,8 @@ def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
     As in Kafka. Otherwise, consumers would silently skip these records."""
     if not config.is_broker or config.remote_log_storage_system_enable:
         return ""
-    with_copies = {topic_id for (topic_id, _), copies in image.remote_logs.items() if copies.segments}
-    names = [topic.name for topic_id, topic in image.topics_by_id.items() if topic_id in with_copies]
+    tiered = {topic_id for (topic_id, _), remote_log in image.remote_logs.items() if remote_log.segments}
+    names = [topic.name for topic_id, topic in image.topics_by_id.items() if topic_id in tiered]
     if not names:
         return ""
     return (

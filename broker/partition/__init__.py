@@ -16,7 +16,7 @@ from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.reading import (
     IsolationLevel,
 )
-from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords
+from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords, TieredStorage
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
 from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
@@ -39,6 +39,7 @@ __all__ = [
     "RemoteBatches",
     "RemoteRecords",
     "ReplicaFiles",
+    "TieredStorage",
     "TruncationQueue",
     "TruncationSteps",
     "UnsyncedRange",

@@ -1,11 +1,12 @@
-"""The interface of the records that are only in object storage (KIP-405)."""
+"""What the broker needs from tiered storage (KIP-405). `extensions/tiering` implements it."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from typing import Protocol
 
-from millstream.broker.log import AbortedTransaction, TimestampOffset
+from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.log import AbortedTransaction, EarlierRecords, LeaderEpochs, TimestampOffset
 from millstream.broker.partition.partition import Partition
 from millstream.broker.partition.reading import IsolationLevel
 
@@ -26,10 +27,18 @@ class RemoteBatches(Protocol):
 
 
 class RemoteRecords(Protocol):
-    """Reads records in the object store. `broker.tiering.RemoteReader` implements it."""
+    """Reads records in the object store."""
 
     def covers(self, partition: Partition, offset: int) -> bool:
         """Whether the record at `offset` is only in the object store."""
+        ...
+
+    def end_offset(self, partition: Partition) -> int:
+        """The end of the partition's remote log. 0 if it has none."""
+        ...
+
+    def leader_epochs(self, partition: Partition) -> LeaderEpochs:
+        """The leader epochs of the remote and the local records."""
         ...
 
     async def read(
@@ -40,4 +49,33 @@ class RemoteRecords(Protocol):
 
     async def offset_for_timestamp(self, partition: Partition, timestamp: int) -> TimestampOffset | None:
         """Returns the first remote record whose timestamp is at least `timestamp`. Raises KafkaError."""
+        ...
+
+    async def offset_of_max_timestamp(self, partition: Partition) -> TimestampOffset | None:
+        """Returns the first remote record with the largest timestamp. Raises KafkaError."""
+        ...
+
+    async def earlier_records(self, partition: Partition, offset: int) -> EarlierRecords | None:
+        """What a new replica must know of the records before `offset`. None if they have expired. Raises KafkaError."""
+        ...
+
+
+class TieredStorage(Protocol):
+    """Maintains the remote logs of the partitions that this node leads."""
+
+    @property
+    def reader(self) -> RemoteRecords: ...
+
+    def start(self, background: BackgroundTasks) -> None: ...
+
+    async def stop(self) -> None: ...
+
+    def remote_end_offset(self, partition: Partition) -> int | None:
+        """Retention may delete local segments up to this offset. None if the partition is not tiered."""
+        ...
+
+    async def delete_records_before(self, partition: Partition, offset: int) -> bool:
+        """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
+
+        Raises KafkaError."""
         ...

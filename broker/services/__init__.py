@@ -23,7 +23,7 @@ from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.metadata.listener_view import ListenerView
 from millstream.broker.metadata_log import MemberAddresses, RaftQuorum
 from millstream.broker.network import ClientQuotas, NodeUsers, PeerConnection
-from millstream.broker.partition import LargeBatches, PartitionTable
+from millstream.broker.partition import LargeBatches, PartitionTable, TieredStorage
 from millstream.broker.platform.clock import Clock
 from millstream.broker.replication import LogChecks
 from millstream.broker.security import Authorizer
@@ -33,7 +33,6 @@ from millstream.broker.transactions import TransactionCoordinator, TransactionVe
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 if TYPE_CHECKING:
-    from millstream.broker.extensions.tiering.tiering import Tiering
     from millstream.broker.share_coordinator import ShareCoordinator
     from millstream.broker.share_partitions import SharePartitionManager
 
@@ -84,7 +83,7 @@ class Services:
     # needed. Raises KafkaError.
     mirrors: Callable[[bytes], Awaitable[bytes]] = _no_mirrors
     # None unless remote.log.storage.system.enable is set.
-    tiering: Tiering | None = None
+    tiering: TieredStorage | None = None
     # How this node logs in to the inter-broker listeners of its cluster.
     security_between_brokers: Callable[[], ClientSecurity] = ClientSecurity
     # Decides which senders are other nodes if there is no authorizer.

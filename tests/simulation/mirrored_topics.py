@@ -109,7 +109,7 @@ class CopyReader(Consumer):
 
 
 async def _carry_out(node: Node, change: Change) -> None:
-    mirroring = node._mirroring
+    mirroring = node._optional._mirroring
     if mirroring is not None:
         mirrors: Mirrors = mirroring._mirrors or mirroring._begin()
         with contextlib.suppress(KafkaError):

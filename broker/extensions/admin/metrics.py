@@ -67,7 +67,7 @@ class MetricsPage:
 
     async def parts(self, *, has_partitions: bool) -> AsyncIterator[bytes]:
         """The page. `has_partitions`: with the metrics of each partition."""
-        services, run = self._services, self._slices.run
+        services, tiering, run = self._services, self._sources.tiering, self._slices.run
         image = services.metadata.image
         for counts in self._sources.meter.counts:
             counts.settle()
@@ -89,7 +89,7 @@ class MetricsPage:
             self._requests(),
             self._traffic(appended, image),
             self._controller(image, topics),
-            () if services.tiering is None else tiering_families(services.tiering, tuple(services.partitions)),
+            () if tiering is None else tiering_families(tiering, tuple(services.partitions)),
             mirrors,
             group_families(lags, has_partitions=has_partitions),
             () if shared is None else share_group_families(shared, delayed, lambda topic_id: _name_of(image, topic_id)),

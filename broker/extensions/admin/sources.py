@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from millstream.broker.extensions.admin.appended import AppendCounts
 from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.extensions.admin.replica_changes import ReplicaChanges
 from millstream.broker.network import Listener
 from millstream.broker.services import Services
+
+if TYPE_CHECKING:
+    from millstream.broker.extensions.tiering.tiering import Tiering
 
 
 class CallRegistry(Protocol):
@@ -31,3 +34,4 @@ class MetricsSources:
     appended: AppendCounts
     replica_changes: ReplicaChanges
     ask_registry: CallRegistry | None = None
+    tiering: Tiering | None = None

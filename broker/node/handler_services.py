@@ -1,0 +1,93 @@
+"""Collects the parts of a node in the `Services` that handlers get, and builds those that only handlers use."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from millstream.broker import replication
+from millstream.broker.cluster import ClusterIdentity, Handover
+from millstream.broker.fetching import FetchSessions, ReplicaSessions
+from millstream.broker.health.node import NodeHealth, NodeState
+from millstream.broker.log import LogManager
+from millstream.broker.network import ClientQuotas
+from millstream.broker.node.coordinators import Coordinators
+from millstream.broker.node.core import NodeCore
+from millstream.broker.node.metadata_services import MetadataServices
+from millstream.broker.node.partition_services import PartitionServices
+from millstream.broker.node.security import NodeSecurity, build_authorizer
+from millstream.broker.services import Services
+from millstream.broker.transactions import TransactionVerifier
+
+FETCH_SESSION_IDS = 2**31 - 1
+
+
+def build_services(
+    core: NodeCore,
+    metadata: MetadataServices,
+    partitions: PartitionServices,
+    coordinators: Coordinators,
+    *,
+    logs: LogManager,
+    identity: ClusterIdentity,
+    security: NodeSecurity,
+    health: NodeHealth,
+    state: NodeState,
+) -> Services:
+    config = core.dynamic_config.static
+    choose_id = partial(core.platform.rng.randrange, 1, FETCH_SESSION_IDS)
+    authorizer = build_authorizer(config, core.publisher, core.clock)
+    quotas = ClientQuotas(
+        core.clock,
+        authorizer=authorizer,
+        node_users=security.node_users,
+        node_listener=config.inter_broker_listener_name,
+    )
+    core.publisher.subscribe(lambda _, image: quotas.update(image.client_quotas))
+    return Services(
+        config=config,
+        clock=core.clock,
+        slices=core.slices,
+        metadata=core.publisher,
+        controller=metadata.controller,
+        partitions=partitions.table,
+        large_batches=partitions.large_batches,
+        logs=logs,
+        groups=coordinators.groups,
+        transactions=coordinators.transactions,
+        transaction_verifier=TransactionVerifier(
+            partitions=partitions.table,
+            publisher=core.publisher,
+            transactions=coordinators.transactions,
+            channel=coordinators.transaction_channel,
+        ),
+        share_coordinator=coordinators.share_coordinator,
+        share_partitions=coordinators.share_partitions,
+        share_partitions_in_use=coordinators.share_partitions_in_use,
+        connect=metadata.connection_to,
+        fetch_sessions=FetchSessions(config.max_incremental_fetch_session_cache_slots, choose_id=choose_id),
+        replica_sessions=ReplicaSessions(
+            choose_id=choose_id,
+            loop=core.loop,
+            throttle=partitions.new_throttle(replication.LEADER),
+        ),
+        quorum=metadata.quorum,
+        members=metadata.members,
+        controller_senders=metadata.controller_senders,
+        brokers=metadata.brokers,
+        voters=metadata.voters,
+        features=metadata.features,
+        tokens=metadata.tokens,
+        forwarder=metadata.forwarder,
+        departures=metadata.departures,
+        handover=Handover(metadata.connection_to),
+        node_id=config.node_id,
+        identity=identity,
+        quotas=quotas,
+        health=health,
+        log_checks=partitions.log_checks,
+        security_between_brokers=security.security_of_brokers,
+        state=state,
+        authorizer=authorizer,
+        node_users=security.node_users,
+        tiering=partitions.tiering,
+    )
