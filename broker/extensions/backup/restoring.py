@@ -19,8 +19,8 @@ from millstream.broker.extensions.backup.completeness import (
     newest_metadata,
     some_of,
 )
-from millstream.broker.extensions.backup.copying import COPY_BYTES, sync_files
 from millstream.broker.extensions.backup.manifest import JOURNAL, METADATA, Manifest, ReadOnlyFilesystem, read_manifest
+from millstream.broker.extensions.backup.node_backup import COPY_BYTES, sync_files
 from millstream.broker.extensions.backup.reconciling import Moment, Reconciled, is_whole_cluster, reconcile
 from millstream.broker.log import BOOT_ID, Disk, parse_directory_name, verified_batches
 from millstream.broker.metadata import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from millstream.broker.extensions.backup.copying import PAUSE_FACTOR, Timer, at_most, yielding_to_clients
+from millstream.broker.extensions.backup.pace import PAUSE_FACTOR, Timer, at_most, yielding_to_clients
 
 MEGABYTE = 1_000_000
 

@@ -1,0 +1,343 @@
+"""The backup of one node's data directory: copies its files, and later what has changed in them.
+
+`copying.py` decides when each step runs, and explains why the result is consistent.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import BinaryIO
+
+from millstream.broker.config.node_settings import PROCESSES_DIRECTORY
+from millstream.broker.extensions.backup.completeness import (
+    CopiedNode,
+    copied_metadata,
+)
+from millstream.broker.extensions.backup.manifest import (
+    JOURNAL,
+    METADATA,
+    Manifest,
+    ReadOnlyFilesystem,
+    write_manifest,
+)
+from millstream.broker.extensions.backup.pace import OnCopied
+from millstream.broker.log import (
+    METADATA_FILE,
+    RECOVERY_POINTS,
+    Disk,
+    decode_metadata,
+    parse_directory_name,
+    read_checkpoint,
+    verified_batches,
+)
+from millstream.broker.metadata import MetadataImage
+from millstream.broker.metadata_log import read_meta_properties
+from millstream.broker.partition import HIGH_WATERMARKS
+from millstream.broker.platform.data_directory import BACKUP_LOCK_FILE, LOCK_FILE
+from millstream.broker.platform.disk_reserve import RESERVE_FILE
+from millstream.checksum import crc32c
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE
+from millstream.wal import Buffer, CorruptionError, OsFilesystem, StorageError, read_committed, sync_data
+
+SNAPSHOT = f"{METADATA}/snapshot"
+SKIPPED_FILES = {LOCK_FILE, BACKUP_LOCK_FILE, RESERVE_FILE}
+SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
+
+# How often the metadata log is copied again because a snapshot was taken meanwhile.
+METADATA_ATTEMPTS_MAX = 20
+COPY_BYTES = 1 << 20
+# Bytes between two syncs of a backup file. A larger sync would delay the next sync of the node's journal more, if both
+# are on the same disk.
+SYNC_BYTES = 1 << 20
+
+
+@dataclass(slots=True)
+class CopiedFile:
+    """One file in the backup.
+
+    `source` identifies the content that was copied: the inode number, size and time of the last change.
+
+    For logs, `last_header` is the header of the last batch that was copied."""
+
+    source: tuple[int, int, int] | None = None
+    inode: int = 0
+    size: int = 0
+    crc: int = 0
+    end_offset: int = 0
+    last_position: int = 0
+    last_header: bytes = b""
+
+
+class NodeBackup:
+    """The backup of one node. `returned` are the replicas that moved away and came back during step 2."""
+
+    def __init__(self, data: str, target: str) -> None:
+        self._properties = read_meta_properties(ReadOnlyFilesystem(), data)
+        self.files: dict[str, CopiedFile] = {}
+        self.on_copied: OnCopied = lambda size: None
+        self.data = data
+        self.returned: list[str] = []
+        self._target = target
+        self._disk = Disk(ReadOnlyFilesystem(), 1)
+        self._seen: set[str] = set()
+        self._recovery_points: dict[tuple[str, int], int] = {}
+        # The content of partition.metadata in each directory that was copied. It differs for each new directory.
+        self._identities: dict[str, bytes | None] = {}
+
+    def state_of_node(self) -> list[bytes | None]:
+        return [self._disk.read_if_exists(f"{self.data}/{name}") for name in (LOCK_FILE, RECOVERY_POINTS)]
+
+    def as_node(self, image: MetadataImage) -> CopiedNode:
+        return CopiedNode(self._target, self._properties.node_id, self.files, image)
+
+    # --- step 2, in this order ---------------------------------------------------------------------------------------
+
+    def begin(self) -> MetadataImage:
+        """Begin step 2: copy the metadata and the high watermarks.
+
+        Returns the metadata, from before any record is copied."""
+        self._seen = set(self.files)
+        image = self.end()
+        self._seen, self._identities, self.returned = set(), {}, []
+        # Copied before the records: a high watermark above the end of a log would mean that records were lost.
+        self._file(HIGH_WATERMARKS)
+        return image
+
+    def segments_and_checkpoints(self) -> None:
+        self._recovery_points = read_checkpoint(self._disk, f"{self.data}/{RECOVERY_POINTS}")
+        self.partitions(self._recovery_points)
+        for entry in os.scandir(self.data):
+            if entry.is_file() and entry.name not in SKIPPED_FILES and entry.name != HIGH_WATERMARKS:
+                self._file(entry.name)
+        if os.path.isdir(f"{self.data}/{PROCESSES_DIRECTORY}"):
+            for entry in os.scandir(f"{self.data}/{PROCESSES_DIRECTORY}"):
+                if entry.is_file():
+                    self._file(f"{PROCESSES_DIRECTORY}/{entry.name}")
+
+    def journal(self) -> None:
+        self._journal(JOURNAL)
+
+    def new_partitions(self) -> None:
+        """Copy the directories that were created or replaced since the others were copied."""
+        same = set()
+        for name, former in self._identities.items():
+            present = self._identity(name)
+            if present in (former, None):
+                same.add(name)
+                continue
+            self._forget_directory(name)
+            with suppress(CorruptionError):  # it is being created
+                if decode_metadata(former or b"", name) == decode_metadata(present or b"", name):
+                    self.returned.append(name)
+        self.partitions(self._recovery_points, without=same)
+
+    def end(self) -> MetadataImage:
+        """Copy the metadata and return it. Remove the copies of files that are gone."""
+        self._metadata()
+        gone = self.files.keys() - self._seen
+        for name in gone:
+            os.unlink(f"{self._target}/{name}")
+            del self.files[name]
+        for directory in {os.path.dirname(name) for name in gone} - {""}:
+            with suppress(OSError):  # it has other files
+                os.rmdir(f"{self._target}/{directory}")
+        return copied_metadata(self._target, self.files)
+
+    def finish(self, processes: Sequence[int], moment_ms: int) -> Manifest:
+        """Make the backup durable, and write its manifest."""
+        sync_files(self._target, self.files)
+        files = {name: (file.size, file.crc) for name, file in sorted(self.files.items())}
+        cluster_id, node_id = self._properties.cluster_id, self._properties.node_id
+        manifest = Manifest(cluster_id, node_id, time.time_ns() // 1_000_000, files, processes, moment_ms)
+        write_manifest(self._target, manifest)
+        return manifest
+
+    # --- partitions --------------------------------------------------------------------------------------------------
+
+    def partitions(
+        self, recovery_points: dict[tuple[str, int], int] | None = None, *, without: Iterable[str] = ()
+    ) -> None:
+        """Copy the directories of all partitions, except those in `without`.
+
+        Without `recovery_points`, errors are ignored: a later call copies the partitions again."""
+        try:
+            names = {name for name in os.listdir(self.data) if parse_directory_name(name) is not None} - set(without)
+        except FileNotFoundError:
+            raise StorageError(f"{self.data} was removed during the backup: make a new one") from None
+        for name in sorted(names):
+            key = parse_directory_name(name)
+            assert key is not None
+            identity = self._identity(name)
+            try:
+                self._partition(name, None if recovery_points is None else recovery_points.get(key, 0))
+            except (StorageError, FileNotFoundError):
+                is_same = os.path.exists(f"{self.data}/{name}") and self._identity(name) == identity
+                if recovery_points is not None and is_same:
+                    raise
+            if self._identity(name) == identity:
+                self._identities[name] = identity
+            else:
+                # It was deleted or replaced. Some files may be missing, or be those of another topic.
+                self._forget_directory(name)
+
+    def _identity(self, directory: str) -> bytes | None:
+        try:
+            return Path(self.data, directory, METADATA_FILE).read_bytes()
+        except (FileNotFoundError, NotADirectoryError):
+            return None
+
+    def _forget_directory(self, directory: str) -> None:
+        self._seen = {name for name in self._seen if not name.startswith(f"{directory}/")}
+
+    def _partition(self, directory: str, recovery_point: int | None) -> None:
+        """Copy the directory of one partition.
+
+        Raises CorruptionError if records before `recovery_point` are damaged. The journal has all later ones."""
+        names = sorted(os.listdir(f"{self.data}/{directory}"))
+        logs = [name for name in names if name.endswith(".log")]
+        for name in names:
+            if name in logs:
+                file = self._log(f"{directory}/{name}", first_offset=int(name[:20]))
+                if recovery_point is None or file is None:
+                    continue
+                # A batch that is being written may be incomplete, but only at the end of the last file.
+                is_whole = file.end_offset >= recovery_point if name == logs[-1] else file.source is not None
+                if not is_whole:
+                    raise _damaged(f"{self.data}/{directory}/{name}", file)
+            elif not name.endswith(SKIPPED_SUFFIXES):
+                self._file(f"{directory}/{name}")
+
+    def _log(self, name: str, *, first_offset: int) -> CopiedFile | None:
+        """Copy the batches that are new, and check them. `source` stays None if they end before the file does."""
+        path = f"{self.data}/{name}"
+        self._disk.forget(path)  # compaction may have replaced the file
+        source = self._identify(path)
+        if source is None:
+            return None
+        self._seen.add(name)
+        file = self.files.get(name)
+        if file is not None and file.source == source:
+            return file
+        if file is None or file.inode != source[0] or not self._continues(path, file):
+            file = self.files[name] = CopiedFile(inode=source[0], end_offset=first_offset)
+        with self._open_target(name, file.size) as target:
+            for position, batch, header in verified_batches(self._disk, path, file.size, source[1]):
+                target.write(batch)
+                file.crc = crc32c(batch, file.crc)
+                file.size += len(batch)
+                file.end_offset, file.last_position = header.next_offset, position
+                file.last_header = bytes(batch[:RECORD_BATCH_HEADER_SIZE])
+                self.on_copied(len(batch))
+        file.source = source if file.size == source[1] else None
+        os.utime(f"{self._target}/{name}", ns=(source[2], source[2]))
+        return file
+
+    def _continues(self, path: str, file: CopiedFile) -> bool:
+        """Whether the file still begins with what was copied. It may have been truncated and written again.
+
+        Two logs that have the same batch (offset, leader epoch and checksum) are equal up to there."""
+        return self._disk.pread(path, RECORD_BATCH_HEADER_SIZE, file.last_position) == file.last_header
+
+    # --- journal, metadata, other files --------------------------------------------------------------------------
+
+    def _journal(self, directory: str) -> None:
+        """Copy what is committed. A journal is always copied as a whole, because its files are reused."""
+        self._seen = {name for name in self._seen if not (name.startswith(f"{directory}/") and name.endswith(".wal"))}
+        previous = ""
+        for name, parts in read_committed(ReadOnlyFilesystem(), f"{self.data}/{directory}"):
+            self._write(f"{directory}/{name}", parts, is_new=name != previous)
+            previous = name
+
+    def _metadata(self) -> None:
+        """Copy the metadata log. Begins again if a snapshot was taken meanwhile, which deletes the log before it."""
+        failure = StorageError(f"{self.data}/{SNAPSHOT} changes too often to be copied: try again")
+        for _ in range(METADATA_ATTEMPTS_MAX):
+            before = self._identify(f"{self.data}/{SNAPSHOT}")
+            try:
+                self._file(SNAPSHOT)
+                self._journal(METADATA)
+                if self._identify(f"{self.data}/{SNAPSHOT}") == before:
+                    return
+            except StorageError as error:
+                failure = error
+        raise failure
+
+    def _file(self, name: str) -> None:
+        source = self._identify(f"{self.data}/{name}")
+        if source is None:
+            return
+        known = self.files.get(name)
+        self._seen.add(name)
+        if known is not None and known.source == source:
+            return
+        with open(f"{self.data}/{name}", "rb") as file:
+            self._write(name, iter(lambda: file.read(COPY_BYTES), b""), is_new=True)
+        self.files[name].source = source
+        os.utime(f"{self._target}/{name}", ns=(source[2], source[2]))
+
+    def _write(self, name: str, content: Iterable[Buffer], *, is_new: bool) -> None:
+        self._seen.add(name)
+        file = self.files[name] = CopiedFile() if is_new else self.files[name]
+        with self._open_target(name, file.size) as target:
+            for part in content:
+                target.write(part)
+                file.crc = crc32c(part, file.crc)
+                file.size += len(part)
+                self.on_copied(len(part))
+
+    @contextmanager
+    def _open_target(self, name: str, position: int) -> Iterator[_TargetFile]:
+        path = f"{self._target}/{name}"
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        with open(path, "ab") as file:
+            file.truncate(position)
+            yield _TargetFile(file)
+
+    @staticmethod
+    def _identify(path: str) -> tuple[int, int, int] | None:
+        """Inode number, size, and time of the last change. None if the file was deleted."""
+        try:
+            stat = os.stat(path)
+        except FileNotFoundError:
+            return None
+        return stat.st_ino, stat.st_size, stat.st_mtime_ns
+
+
+class _TargetFile:
+    """A file of the backup. It is synced in small steps while it is written."""
+
+    def __init__(self, file: BinaryIO) -> None:
+        self._file = file
+        self._unsynced = 0
+
+    def write(self, data: Buffer) -> None:
+        self._file.write(data)
+        self._unsynced += len(data)
+        if self._unsynced >= SYNC_BYTES:
+            self._file.flush()
+            sync_data(self._file.fileno())
+            self._unsynced = 0
+
+
+def _damaged(path: str, file: CopiedFile) -> CorruptionError:
+    return CorruptionError(
+        f"{path} is damaged at byte {file.size} (offset {file.end_offset}), so there is no complete backup. Run "
+        "`millstream partitions check`, which repairs it from another replica, and try again"
+    )
+
+
+def sync_files(directory: str, names: Iterable[str]) -> None:
+    """Make the files and their names durable."""
+    disk = Disk(OsFilesystem(), 1)
+    folders = {directory}
+    for name in names:
+        disk.sync(f"{directory}/{name}")
+        folders.add(os.path.dirname(f"{directory}/{name}"))
+    for folder in sorted(folders, reverse=True):
+        disk.sync_directory(folder)
+    disk.close()
