@@ -95,7 +95,7 @@ class PartitionTable:
         self._run_truncation: Callable[[Partition, TruncationSteps], None] = truncate_now
         self._on_write_failed: list[Callable[[Partition, StorageError], None]] = []
         self._on_report: Callable[[], None] = _report_later
-        # Yields False while a backup copies the files. None if the journal must have all records.
+        # See `write_large_once`. None if the journal must have all records.
         self._changing_files: Callable[[], AbstractContextManager[bool]] | None = None
         self._on_isr_change: Callable[[Partition], None] = _keep_proposal
         # Whether this node has lost the controller for so long that others lead. It then leads nothing, whatever its
@@ -156,7 +156,8 @@ class PartitionTable:
     def write_large_once(self, changing_files: Callable[[], AbstractContextManager[bool]]) -> None:
         """Write large appends only to their segments, if metadata.version allows it.
 
-        `changing_files` yields False during a backup. Its copy of the journal is newer than that of the segments."""
+        `changing_files` yields False while another program holds the files to read them. It reads the journal after
+        the segments, so the journal must have the records meanwhile."""
         self._changing_files = changing_files
 
     def on_write_failed(self, callback: Callable[[Partition, StorageError], None]) -> None:
@@ -223,7 +224,7 @@ class PartitionTable:
         was_mirrored = bool(partition.mirror)
         partition.mirrored_by(self._image.mirror_of(partition.topic_id, partition.index))
         if bool(partition.mirror) != was_mirrored:
-            self._announce_role(partition)  # mirrored partitions have fetchers of their own
+            self._announce_role(partition)  # a follower moves to another lane, see replication/lanes.py
 
     def reload_configs(self, topic: str) -> Steps[None]:
         partitions = list(self.of_topic(topic).values())
@@ -449,7 +450,7 @@ class PartitionTable:
             return None
         if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
-        # A backup that begins later copies what was written so far.
+        # A program that holds the files later finds in the segments what was written so far.
         with self._changing_files() as is_allowed:
             return committer if is_allowed else None
 

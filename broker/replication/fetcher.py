@@ -30,14 +30,13 @@ from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.log import EarlierRecords
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.partition import (
-    FollowerRole,
-    MirroredRecords,
     Partition,
     require_accepted,
     restart_at,
     truncate_to_leader,
 )
 from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler, PartitionKey
+from millstream.broker.replication.followed import Followed
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
@@ -52,8 +51,6 @@ REQUESTS_MAX = 2
 # which takes only a moment.
 BACKOFF_S_MIN = 0.01
 FAILURES_BEFORE_LOGGING = 4
-# Greater than the number of any request.
-NEVER = 2**63 - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,53 +84,8 @@ FindEarlierRecords = Callable[[Partition, int], Awaitable[EarlierRecords | None]
 OnDamage = Callable[[Partition, int], None]
 
 
-class Followed:
-    """One partition of a fetcher, and the state of its fetches."""
-
-    __slots__ = (
-        "checked_end_offset",
-        "failures",
-        "fetch_offset",
-        "first_response",
-        "has_all",
-        "is_stalled",
-        "key",
-        "last_problem",
-        "last_request",
-        "leader_high_watermark",
-        "partition",
-        "problem",
-        "progress_s",
-        "retry",
-        "role",
-    )
-
-    def __init__(self, partition: Partition, role: FollowerRole) -> None:
-        self.partition = partition
-        self.role = role
-        self.key: PartitionKey = (partition.topic_id, partition.index)
-        self.fetch_offset = -1
-        # Number of the last request that contained this partition. Responses to earlier requests are ignored: the
-        # replica may have been removed and created again since.
-        self.last_request = NEVER
-        # Whether it had every committed record, according to the leader's last response.
-        self.has_all = False
-        self.failures = 0
-        # The last logged problem, so that each is logged once.
-        self.problem = ""
-        self.last_problem = ""
-        self.retry: asyncio.TimerHandle | None = None
-        # A response that is appended when the log has restarted at its first batch.
-        self.first_response: PartitionData | None = None
-        self.leader_high_watermark = -1
-        # For `find_stalled`: the log's end at the last check, and when it last moved or had no need to.
-        self.checked_end_offset = -1
-        self.progress_s = 0.0
-        self.is_stalled = False
-
-    @property
-    def is_current(self) -> bool:
-        return self.partition.following is self.role
+# Appends fetched batches and has them written, like `Partition.append_as_follower`.
+Append = Callable[[Partition, bytes | memoryview], None]
 
 
 class Fetcher:
@@ -153,14 +105,12 @@ class Fetcher:
         loop: asyncio.AbstractEventLoop,
         throttle: ReplicationThrottle | None = None,
         earlier_records: FindEarlierRecords | None = None,
-        mirrored_records_of: Callable[[Partition], MirroredRecords] | None = None,
+        append: Append = Partition.append_as_follower,
         on_damage: OnDamage | None = None,
     ) -> None:
-        """`mirrored_records_of` is only given to a fetcher whose partitions are all mirrored."""
         self._on_damage = on_damage
         self._throttle = throttle
-        self._mirrored_records_of = mirrored_records_of
-        self._syncing: set[asyncio.Task[None]] = set()
+        self._append_records = append
         self._earlier_records = earlier_records
         # Partitions that wait for object storage before they restart where the leader's disk begins.
         self._restarting: dict[Followed, asyncio.Task[None]] = {}
@@ -231,8 +181,7 @@ class Fetcher:
         self._peer.close()
         for exchange in self._requests_in_flight:
             exchange.cancel()
-        unfinished = (*self._requests_in_flight, *self._restarting.values(), *self._syncing)
-        await asyncio.gather(*unfinished, return_exceptions=True)
+        await asyncio.gather(*self._requests_in_flight, *self._restarting.values(), return_exceptions=True)
 
     @property
     def unanswered_s(self) -> float:
@@ -246,30 +195,13 @@ class Fetcher:
 
     def find_stalled(self, limit_s: float) -> dict[Partition, str]:
         """Returns the partitions that have made no progress for `limit_s`, with the reason. Call it periodically."""
-        now_s = self._loop.time()
-        waiting: dict[Followed, str] = {}
-        # With a large backlog, partitions wait for their turn.
-        is_catching_up = any(
-            0 <= each.checked_end_offset < each.partition.log.log_end_offset < each.leader_high_watermark
-            for each in self._followed.values()
-        )
+        now_s, stalled = self._loop.time(), {}
+        is_catching_up = any(each.progress.is_catching_up for each in self._followed.values())
         for followed in self._followed.values():
-            end_offset = followed.partition.log.log_end_offset
             reason = self._why_waiting(followed, limit_s, is_catching_up)
-            if not reason or end_offset != followed.checked_end_offset:
-                followed.checked_end_offset, followed.progress_s = end_offset, now_s
-                if followed.is_stalled:
-                    followed.is_stalled = False
-                    logger.warning("%s: copying from leader %d again", followed.partition, self.leader_id)
-            elif now_s - followed.progress_s >= limit_s:
-                waiting[followed] = f"at offset {end_offset}: {reason}"
-        for followed, reason in waiting.items():
-            if not followed.is_stalled:
-                followed.is_stalled = True
-                logger.warning(
-                    "%s: no progress in copying from leader %d, %s", followed.partition, self.leader_id, reason
-                )
-        return {followed.partition: reason for followed, reason in waiting.items()}
+            if stall := followed.progress.check(reason, now_s=now_s, limit_s=limit_s):
+                stalled[followed.partition] = stall
+        return stalled
 
     def _why_waiting(self, followed: Followed, limit_s: float, is_catching_up: bool) -> str:
         """Returns why the partition makes no progress. Empty if it has all records, or has a good reason to wait."""
@@ -286,7 +218,8 @@ class Fetcher:
             return self._problem
         if self.unanswered_s > limit_s + self._limits().bounds.max_wait_ms / 1000:
             return "the leader does not answer"
-        if log.log_end_offset >= followed.leader_high_watermark or is_catching_up:
+        # With a large backlog, partitions wait for their turn.
+        if log.log_end_offset >= followed.progress.leader_high_watermark or is_catching_up:
             return ""
         is_throttled = self._throttle is not None and self._throttle.covers(log.topic, log.partition)
         return "" if is_throttled else "the leader has more records, but sends none"
@@ -445,7 +378,7 @@ class Fetcher:
         try:
             partition.apply_leader_offsets(high_watermark=data.high_watermark, log_start_offset=data.log_start_offset)
             followed.has_all = log.log_end_offset >= data.high_watermark
-            followed.leader_high_watermark = data.high_watermark
+            followed.progress.leader_high_watermark = data.high_watermark
         except (KafkaError, StorageError) as error:
             self._back_off(followed, str(error))
             return
@@ -469,26 +402,10 @@ class Fetcher:
 
     def _append(self, followed: Followed, records: bytes | memoryview) -> None:
         log = followed.partition.log
-        if self._mirrored_records_of is not None:
-            self._append_mirrored(self._mirrored_records_of(followed.partition), records)
-        else:
-            followed.partition.append_as_follower(records)
+        self._append_records(followed.partition, records)
         if self._throttle is not None and self._throttle.covers(log.topic, log.partition):
             self._throttle.record(len(records))
         self._storing.add(followed)
-
-    def _append_mirrored(self, mirrored: MirroredRecords, records: bytes | memoryview) -> None:
-        try:
-            mirrored.append(records)
-        except KafkaError:
-            mirrored.journal()  # the batches before the invalid one
-            raise
-        if mirrored.needs_sync:
-            syncing = self._loop.create_task(_journal_synced(mirrored))
-            self._syncing.add(syncing)
-            syncing.add_done_callback(self._syncing.discard)
-        else:
-            mirrored.journal()
 
     def _stored(self, followed: Followed) -> None:
         if followed not in self._storing or not followed.partition.is_stored:
@@ -570,10 +487,3 @@ class Fetcher:
         else:
             # The batches before an invalid one were appended. A fetch would acknowledge them.
             followed.retry = self._loop.call_later(BACKOFF_S_MIN, self._retry, followed)
-
-
-async def _journal_synced(mirrored: MirroredRecords) -> None:
-    try:
-        await mirrored.sync()
-    finally:
-        mirrored.journal()

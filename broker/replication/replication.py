@@ -5,33 +5,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from dataclasses import replace
-from functools import partial
-from zlib import crc32
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
-from millstream.broker.partition import (
-    HighWatermarkCheckpoint,
-    MirroredRecords,
-    Partition,
-    PartitionTable,
-    high_watermarks_of,
-)
-from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler, PartitionKey
-from millstream.broker.replication.fetcher import Fetcher, FetcherLimits, FindEarlierRecords, OnDamage, Peer
+from millstream.broker.partition import HighWatermarkCheckpoint, Partition, PartitionTable, high_watermarks_of
+from millstream.broker.replication.fetch_session_handler import FetchSessionHandler, PartitionKey
+from millstream.broker.replication.fetcher import Fetcher, FindEarlierRecords, OnDamage, Peer
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
+from millstream.broker.replication.lanes import BulkAppends, Lane, Lanes
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# The number of the fetcher for mirrored partitions. The next request of a fetcher waits until everything that it
-# has got is on the disk, and their records take long.
-MIRRORED = -1
-# Limit of one response for mirrored partitions. The event loop appends all of it at once.
-MIRRORED_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
 # How often followers check that they make progress, at most.
@@ -71,7 +58,10 @@ class Replication:
         self._throttle = throttle
         self._on_damage = on_damage
         self._node_id = partitions.node_id
-        self._fetchers: dict[tuple[int, int], Fetcher] = {}
+        self._bulk_appends = BulkAppends(partitions, loop)
+        self._lanes = Lanes(config, self._bulk_appends)
+        # By leader id and name of the lane.
+        self._fetchers: dict[tuple[int, str], Fetcher] = {}
         self._fetcher_of: dict[PartitionKey, Fetcher] = {}
         self._isr_proposals = IsrProposals(
             channel, node_id=partitions.node_id, broker_epoch=self._broker_epoch, loop=loop
@@ -110,6 +100,7 @@ class Replication:
             _, fetcher = self._fetchers.popitem()
             await fetcher.stop()
         await asyncio.gather(*self._stopping, return_exceptions=True)
+        await self._bulk_appends.finish()
         await self._isr_proposals.stop()
         await self._checkpoint()
 
@@ -118,7 +109,7 @@ class Replication:
     def _role_changed(self, partition: Partition) -> None:
         key = (partition.topic_id, partition.index)
         role = partition.following
-        fetcher = None if role is None else self._fetcher(role.leader_id, self._fetcher_number(partition))
+        fetcher = None if role is None else self._fetcher(role.leader_id, self._lanes.of(partition))
         former = self._fetcher_of.pop(key, None)
         if former is not None and former is not fetcher:
             former.remove(key)
@@ -126,26 +117,19 @@ class Replication:
             self._fetcher_of[key] = fetcher
             fetcher.add(partition)
 
-    def _fetcher_number(self, partition: Partition) -> int:
-        if partition.mirror:
-            return MIRRORED
-        return crc32(partition.topic_id + partition.index.to_bytes(4)) % self._config().num_replica_fetchers
-
-    def _fetcher(self, leader_id: int, number: int) -> Fetcher:
-        fetcher = self._fetchers.get((leader_id, number))
+    def _fetcher(self, leader_id: int, lane: Lane) -> Fetcher:
+        fetcher = self._fetchers.get((leader_id, lane.name))
         if fetcher is None:
-            fetcher = self._fetchers[leader_id, number] = Fetcher(
+            fetcher = self._fetchers[leader_id, lane.name] = Fetcher(
                 leader_id,
-                self._connect(
-                    leader_id, f"broker-{self._node_id}-fetcher-{'copies' if number == MIRRORED else number}"
-                ),
+                self._connect(leader_id, f"broker-{self._node_id}-fetcher-{lane.name}"),
                 new_session=self._new_session,
-                limits=self._limits_of_mirrored if number == MIRRORED else self._limits,
+                limits=lane.limits,
                 write_out=self._partitions.write_out,
                 loop=self._loop,
                 throttle=self._throttle,
                 earlier_records=self._earlier_records,
-                mirrored_records_of=partial(MirroredRecords, host=self._partitions) if number == MIRRORED else None,
+                append=lane.append,
                 on_damage=self._on_damage,
             )
         return fetcher
@@ -156,23 +140,6 @@ class Replication:
     def _broker_epoch(self) -> int:
         broker = self._publisher.image.brokers.get(self._node_id)
         return -1 if broker is None else broker.broker_epoch
-
-    def _limits(self) -> FetcherLimits:
-        config = self._config()
-        return FetcherLimits(
-            FetchBounds(
-                max_wait_ms=config.replica_fetch_wait_max_ms,
-                max_bytes=config.replica_fetch_response_max_bytes,
-                partition_max_bytes=config.replica_fetch_max_bytes,
-            ),
-            timeout_ms=max(config.replica_socket_timeout_ms, 2 * config.replica_fetch_wait_max_ms),
-            backoff_s_max=config.replica_fetch_backoff_ms / 1000,
-        )
-
-    def _limits_of_mirrored(self) -> FetcherLimits:
-        limits = self._limits()
-        max_bytes = min(limits.bounds.max_bytes, MIRRORED_RESPONSE_BYTES_MAX)
-        return replace(limits, bounds=replace(limits.bounds, max_bytes=max_bytes))
 
     def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
         for node_id in delta.changed_broker_ids:

@@ -30,7 +30,8 @@ from millstream.broker.network import Listener
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.partition import Partition, isr, truncation
 from millstream.broker.partition.isr import FollowerProgress
-from millstream.broker.replication.fetcher import Fetcher, Followed
+from millstream.broker.replication.fetcher import Fetcher
+from millstream.broker.replication.followed import Followed
 from millstream.broker.security import Acl, Authorizer
 from millstream.broker.share_partitions.record_locks import Change
 from millstream.broker.share_partitions.share_partition import SharePartition

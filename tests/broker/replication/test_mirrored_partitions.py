@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
-from functools import partial
 from typing import Any
 
 from support.network.served import until
@@ -14,8 +13,9 @@ from support.processes.data_node import DataNode, data_node
 from millstream.broker.metadata import METADATA_VERSION
 from millstream.broker.metadata.features import NEWEST_LEVEL
 from millstream.broker.metadata.records import FeatureLevelRecord
-from millstream.broker.partition import MirroredRecords, Partition
+from millstream.broker.partition import Partition
 from millstream.broker.replication import FetchBounds, Fetcher, FetcherLimits, FetchSessionHandler
+from millstream.broker.replication.lanes import BulkAppends
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchableTopicResponse, FetchRequest, FetchResponse, PartitionData
 from millstream.protocol.records import Record, build_batch
@@ -68,7 +68,7 @@ def fetcher_of(node: DataNode, leader: Leader) -> Fetcher:
         limits=lambda: LIMITS,
         write_out=node.partitions.write_out,
         loop=asyncio.get_running_loop(),
-        mirrored_records_of=partial(MirroredRecords, host=node.partitions),
+        append=BulkAppends(node.partitions, asyncio.get_running_loop()).append,
     )
 
 

@@ -1,0 +1,98 @@
+"""What a fetcher knows of each of its partitions, and when such a partition counts as stalled."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+
+from millstream.broker.partition import FollowerRole, Partition
+from millstream.broker.replication.fetch_session_handler import PartitionKey
+from millstream.protocol.messages.fetch import PartitionData
+
+# Operators set one level for everything that a fetcher logs, see config/logger_levels.py.
+logger = logging.getLogger("millstream.broker.replication.fetcher")
+
+# Greater than the number of any request.
+NEVER = 2**63 - 1
+
+
+class Followed:
+    """One partition of a fetcher, and the state of its fetches."""
+
+    __slots__ = (
+        "failures",
+        "fetch_offset",
+        "first_response",
+        "has_all",
+        "key",
+        "last_problem",
+        "last_request",
+        "partition",
+        "problem",
+        "progress",
+        "retry",
+        "role",
+    )
+
+    def __init__(self, partition: Partition, role: FollowerRole) -> None:
+        self.partition = partition
+        self.role = role
+        self.key: PartitionKey = (partition.topic_id, partition.index)
+        self.fetch_offset = -1
+        # Number of the last request that contained this partition. Responses to earlier requests are ignored: the
+        # replica may have been removed and created again since.
+        self.last_request = NEVER
+        # Whether it had every committed record, according to the leader's last response.
+        self.has_all = False
+        self.failures = 0
+        # The last logged problem, so that each is logged once.
+        self.problem = ""
+        self.last_problem = ""
+        self.retry: asyncio.TimerHandle | None = None
+        # A response that is appended when the log has restarted at its first batch.
+        self.first_response: PartitionData | None = None
+        self.progress = Progress(partition, role.leader_id)
+
+    @property
+    def is_current(self) -> bool:
+        return self.partition.following is self.role
+
+
+class Progress:
+    """Notices that a follower waits for records and its log does not grow. Logs when that begins and ends."""
+
+    __slots__ = ("_checked_end_offset", "_is_stalled", "_leader_id", "_moved_s", "_partition", "leader_high_watermark")
+
+    def __init__(self, partition: Partition, leader_id: int) -> None:
+        self._partition = partition
+        self._leader_id = leader_id
+        # According to the leader's last response.
+        self.leader_high_watermark = -1
+        # The log's end at the last check, and when it last moved or had no need to.
+        self._checked_end_offset = -1
+        self._moved_s = 0.0
+        self._is_stalled = False
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether the log has grown since the last check, and still lacks committed records."""
+        return 0 <= self._checked_end_offset < self._partition.log.log_end_offset < self.leader_high_watermark
+
+    def check(self, why_waiting: str, *, now_s: float, limit_s: float) -> str:
+        """Returns where and why the partition has been stalled for `limit_s`. Empty if it has not.
+
+        `why_waiting` is empty if the partition has all records, or has a good reason to wait."""
+        end_offset = self._partition.log.log_end_offset
+        if not why_waiting or end_offset != self._checked_end_offset:
+            self._checked_end_offset, self._moved_s = end_offset, now_s
+            if self._is_stalled:
+                self._is_stalled = False
+                logger.warning("%s: copying from leader %d again", self._partition, self._leader_id)
+            return ""
+        if now_s - self._moved_s < limit_s:
+            return ""
+        stall = f"at offset {end_offset}: {why_waiting}"
+        if not self._is_stalled:
+            self._is_stalled = True
+            logger.warning("%s: no progress in copying from leader %d, %s", self._partition, self._leader_id, stall)
+        return stall
