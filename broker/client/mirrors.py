@@ -257,7 +257,7 @@ def incoming_mirrors(client: Client, question: DescribeMirrors) -> list[MirrorSt
     return [mirror for mirror in mirrors if mirror.settings.get("mirror.direction") != "out"]
 
 
-def copied_topics(client: Client) -> dict[str, str] | None:
+def mirrored_topics(client: Client) -> dict[str, str] | None:
     """The topics that this cluster copies, each with the id of the cluster from which.
 
     None if the login may not see its mirrors."""
@@ -269,7 +269,7 @@ def copied_topics(client: Client) -> dict[str, str] | None:
     }
 
 
-def sent_copies(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
+def sent_topics(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
     """The topics that these mirrors write at another cluster, by their names there."""
     found = set()
     for mirror in mirrors:

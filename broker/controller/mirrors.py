@@ -77,7 +77,7 @@ class SourceTopic(msgspec.Struct, frozen=True):
     leader_epochs: list[int]
 
 
-class CopyTopics(msgspec.Struct, tag="copy", frozen=True):
+class AddMirroredTopics(msgspec.Struct, tag="copy", frozen=True):
     """Create a mirrored topic for each source topic. `existing`: topics that exist here become mirrored, too."""
 
     mirror: str
@@ -117,7 +117,7 @@ class ResumeFailed(msgspec.Struct, tag="resume", frozen=True):
     partitions: list[int]
 
 
-Change = SetMirror | RemoveMirror | CopyTopics | SetTopicState | PartitionReport | ResumeFailed
+Change = SetMirror | RemoveMirror | AddMirroredTopics | SetTopicState | PartitionReport | ResumeFailed
 # Topics or partitions that were refused, with the reason.
 Refusals = dict[str, str]
 
@@ -188,8 +188,8 @@ def decide_mirror_change(
             return _set_mirror(image, change), {}
         case RemoveMirror():
             return _remove_mirror(image, change.name), {}
-        case CopyTopics():
-            return _copy_topics(image, config, change, make_uuid)
+        case AddMirroredTopics():
+            return _add_topics(image, config, change, make_uuid)
         case SetTopicState():
             return _set_topic_state(image, change)
         case PartitionReport():
@@ -206,8 +206,8 @@ def require_mirrors_level(image: MetadataImage) -> None:
 def _set_mirror(image: MetadataImage, change: SetMirror) -> list[MetadataRecord]:
     known = image.mirrors.get(change.name)
     topics = frozenset[str]() if known is None else known.deleted_topics
-    copies = frozenset[bytes]() if known is None else known.deleted_copies
-    if known == Mirror(change.name, change.source_cluster_id, change.settings, topics, copies):
+    topic_ids = frozenset[bytes]() if known is None else known.deleted_copies
+    if known == Mirror(change.name, change.source_cluster_id, change.settings, topics, topic_ids):
         return []
     if known is not None and change.is_new:
         raise KafkaError(
@@ -216,7 +216,7 @@ def _set_mirror(image: MetadataImage, change: SetMirror) -> list[MetadataRecord]
         )
     if known is None and not change.is_new:
         raise unknown_mirror(image, change.name)
-    return [MirrorRecord(change.name, change.source_cluster_id, change.settings, sorted(topics), sorted(copies))]
+    return [MirrorRecord(change.name, change.source_cluster_id, change.settings, sorted(topics), sorted(topic_ids))]
 
 
 def unknown_mirror(image: MetadataImage, name: str) -> KafkaError:
@@ -227,14 +227,16 @@ def unknown_mirror(image: MetadataImage, name: str) -> KafkaError:
 def _remove_mirror(image: MetadataImage, name: str) -> list[MetadataRecord]:
     if name not in image.mirrors:
         return []
-    require_no_copies(image, name)
+    require_no_mirrored_topics(image, name)
     return [RemoveMirrorRecord(name)]
 
 
-def require_no_copies(image: MetadataImage, name: str) -> None:
+def require_no_mirrored_topics(image: MetadataImage, name: str) -> None:
     """Raises KafkaError if topics of the mirror are still read-only."""
-    copies = [topic for topic in image.mirror_topics.values() if topic.mirror == name]
-    read_only = [image.topics_by_id[each.topic_id].name for each in copies if each.state != MirrorState.STOPPED]
+    mirrored_topics = [topic for topic in image.mirror_topics.values() if topic.mirror == name]
+    read_only = [
+        image.topics_by_id[each.topic_id].name for each in mirrored_topics if each.state != MirrorState.STOPPED
+    ]
     if read_only:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
@@ -246,8 +248,8 @@ def require_no_copies(image: MetadataImage, name: str) -> None:
 # --- topics ---------------------------------------------------------------------------------------------------------
 
 
-def _copy_topics(
-    image: MetadataImage, config: BrokerConfig, change: CopyTopics, make_uuid: Callable[[], bytes]
+def _add_topics(
+    image: MetadataImage, config: BrokerConfig, change: AddMirroredTopics, make_uuid: Callable[[], bytes]
 ) -> tuple[list[MetadataRecord], Refusals]:
     if change.mirror not in image.mirrors:
         raise unknown_mirror(image, change.mirror)
@@ -266,11 +268,11 @@ def _copy_topics(
         existing = image.topics_by_name.get(source.name)
         try:
             if existing is not None:
-                records += _copy_into(image, existing, source, change)
+                records += _mirror_into(image, existing, source, change)
                 continue
             topic_id = source.topic_id if any(source.topic_id) and source.topic_id not in used else make_uuid()
             used.add(topic_id)
-            records += _new_copy(image, config, source, topic_id, keys_of_request, kept)
+            records += _new_mirrored_topic(image, config, source, topic_id, keys_of_request, kept)
             records.append(MirrorTopicRecord(topic_id, change.mirror, source.topic_id, MirrorState.MIRRORING))
         except KafkaError as error:
             refusals[source.name] = error.message or error.code.name
@@ -287,7 +289,7 @@ def _kept_for_ever(mirror: Mirror) -> dict[str, str]:
         return KEPT_FOR_EVER
 
 
-def _new_copy(
+def _new_mirrored_topic(
     image: MetadataImage,
     config: BrokerConfig,
     source: SourceTopic,
@@ -322,18 +324,18 @@ def _above_source(record: MetadataRecord, leader_epochs: Sequence[int]) -> Metad
     return msgspec.structs.replace(record, leader_epoch=max(leader_epochs[record.partition], 0) + EPOCH_STEP)
 
 
-def _copy_into(
-    image: MetadataImage, existing: TopicImage, source: SourceTopic, change: CopyTopics
+def _mirror_into(
+    image: MetadataImage, existing: TopicImage, source: SourceTopic, change: AddMirroredTopics
 ) -> list[MetadataRecord]:
     """Make an ordinary topic a mirrored one. What it has and the source lacks is cut off.
 
     Leader epochs show where that begins, but only if both topics have one origin. Otherwise, replicas that were away
     would keep some of the former records. A mirrored topic has the id of its source, also after it was promoted."""
-    copy = image.mirror_topics.get(existing.topic_id)
-    if copy is not None and copy.mirror == change.mirror:
+    mirrored = image.mirror_topics.get(existing.topic_id)
+    if mirrored is not None and mirrored.mirror == change.mirror:
         return []
-    if copy is not None and copy.state != MirrorState.STOPPED:
-        raise KafkaError(ErrorCode.INVALID_REQUEST, f"the mirror {copy.mirror} copies a topic with this name")
+    if mirrored is not None and mirrored.state != MirrorState.STOPPED:
+        raise KafkaError(ErrorCode.INVALID_REQUEST, f"the mirror {mirrored.mirror} copies a topic with this name")
     if existing.topic_id != source.topic_id:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
@@ -353,7 +355,7 @@ def _copy_into(
         )
     state = MirrorTopicRecord(existing.topic_id, change.mirror, source.topic_id, MirrorState.LOG_TRUNCATION)
     # What is known from the time when another mirror filled this topic does not apply any more.
-    former = () if copy is None else copy.partitions
+    former = () if mirrored is None else mirrored.partitions
     cleared = [MirrorPartitionRecord(existing.topic_id, index, MirrorPartition()) for index in former]
     raised = [
         record
@@ -443,8 +445,8 @@ def _resume_failed(image: MetadataImage, change: ResumeFailed) -> list[MetadataR
 
 def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecord]:
     topic = image.topics_by_id.get(report.topic_id)
-    copy = image.mirror_topics.get(report.topic_id)
-    if topic is None or copy is None or not 0 <= report.partition < len(topic.partitions):
+    mirrored = image.mirror_topics.get(report.topic_id)
+    if topic is None or mirrored is None or not 0 <= report.partition < len(topic.partitions):
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, "the topic was deleted, or is no copy any more")
     partition = topic.partitions[report.partition]
     if (partition.leader, partition.leader_epoch) != (report.broker_id, report.leader_epoch):
@@ -456,10 +458,10 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
     if report.accepts_loss:
         epoch = partition.leader_epoch + 1
         records.append(LeaderEpochRecord(report.topic_id, report.partition, epoch, is_unclean=True))
-    former, known = copy.state_of(report.partition), copy.partition(report.partition)
+    former, known = mirrored.state_of(report.partition), mirrored.partition(report.partition)
     if report.status is None or report.status in (known, msgspec.structs.replace(known, state=former)):
         return records
-    state = MirrorState(copy.state if report.status.state < 0 else report.status.state)
+    state = MirrorState(mirrored.state if report.status.state < 0 else report.status.state)
     if state is not former and former not in _PARTITION_CHANGES.get(state, ()):
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"the state changed to {former.name} in the meantime")
     records.append(MirrorPartitionRecord(report.topic_id, report.partition, report.status))
@@ -467,17 +469,17 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
         # The records that are written here from now on get a leader epoch that no record of the source has.
         above = max(partition.leader_epoch + 1, report.status.leader_epoch + EPOCH_STEP)
         records.append(LeaderEpochRecord(report.topic_id, report.partition, above))
-    return [*records, *_completed(copy, len(topic.partitions), report.partition, state)]
+    return [*records, *_completed(mirrored, len(topic.partitions), report.partition, state)]
 
 
-def _completed(copy: MirrorTopic, partitions: int, reported: int, state: MirrorState) -> list[MetadataRecord]:
+def _completed(mirrored: MirrorTopic, partitions: int, reported: int, state: MirrorState) -> list[MetadataRecord]:
     """Returns the record that gives the topic this state, once all its partitions have reached it.
 
     The partitions then follow the topic's state."""
-    if state in (MirrorState(copy.state), MirrorState.FAILED):
+    if state in (MirrorState(mirrored.state), MirrorState.FAILED):
         return []
     # Check the two neighbours first: usually, one of them has not reached the state.
     others = chain(range(reported)[-1:], range(reported + 1, partitions), range(reported))
-    if any(copy.state_of(index) is not state for index in others):
+    if any(mirrored.state_of(index) is not state for index in others):
         return []
-    return [MirrorTopicRecord(copy.topic_id, copy.mirror, copy.source_topic_id, state)]
+    return [MirrorTopicRecord(mirrored.topic_id, mirrored.mirror, mirrored.source_topic_id, state)]

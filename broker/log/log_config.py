@@ -79,7 +79,7 @@ class LogConfig:
         return cls(**{field.name: configs[field.name.replace("_", ".")] for field in fields(cls)})
 
     @cached_property
-    def is_copied(self) -> bool:
+    def is_tiered(self) -> bool:
         """Whether new segments are uploaded as remote segments, if there is an object store (KIP-405)."""
         return self.remote_storage_enable and not self.remote_log_copy_disable and not self.compact
 

@@ -69,7 +69,7 @@ MACHINES_MIN_LEVEL = 31
 MIRRORS_MIN_LEVEL = 31
 # From this level on, mirrors also copy schemas over the interface of a registry. Earlier releases do not know their
 # settings.
-SCHEMA_COPIES_MIN_LEVEL = 32
+MIRRORED_SCHEMAS_MIN_LEVEL = 32
 # From this level on, the names of mirrored topics can have a prefix. Earlier releases do not know the setting.
 TOPIC_PREFIXES_MIN_LEVEL = 33
 # From this level on, ACLs can name networks. Earlier releases ignore these entries, also those that deny.

@@ -25,7 +25,7 @@ FeatureRange = tuple[int, int]
 
 NO_CONFIGS: Mapping[str, str] = MappingProxyType({})
 # Configs that override those of a mirrored topic, so that it deletes only what its source has deleted.
-CONFIGS_OF_COPIES = {"retention.ms": "-1", "retention.bytes": "-1", "remote.log.copy.disable": "true"}
+CONFIGS_OF_MIRRORED_TOPICS = {"retention.ms": "-1", "retention.bytes": "-1", "remote.log.copy.disable": "true"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,13 +134,17 @@ class MetadataImage:
         if not self.mirror_topics:
             return configs
         topic = self.topics_by_name.get(name)
-        copy = None if topic is None else self.mirror_topics.get(topic.topic_id)
-        return configs if copy is None or copy.state == MirrorState.STOPPED else {**configs, **CONFIGS_OF_COPIES}
+        mirrored = None if topic is None else self.mirror_topics.get(topic.topic_id)
+        return (
+            configs
+            if mirrored is None or mirrored.state == MirrorState.STOPPED
+            else {**configs, **CONFIGS_OF_MIRRORED_TOPICS}
+        )
 
     def mirror_of(self, topic_id: bytes, partition: int) -> str:
         """The mirror that writes to this partition, so that clients cannot. Empty for an ordinary partition."""
-        copy = self.mirror_topics.get(topic_id)
-        return copy.mirror if copy is not None and copy.is_read_only(partition) else ""
+        mirrored = self.mirror_topics.get(topic_id)
+        return mirrored.mirror if mirrored is not None and mirrored.is_read_only(partition) else ""
 
     def broker_configs(self, node_id: int) -> Mapping[str, str]:
         """Dynamic configs of this broker."""

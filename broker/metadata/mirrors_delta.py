@@ -49,17 +49,17 @@ class MirrorsDelta:
         assert record.name in self.mirrors, "only a mirror that exists can be removed"
         self.mirrors = {name: mirror for name, mirror in self.mirrors.items() if name != record.name}
         self.changed.add(record.name)
-        copies = self._changing_topics()
-        for topic_id in [topic_id for topic_id, topic in copies.items() if topic.mirror == record.name]:
-            del copies[topic_id]
+        mirrored_topics = self._changing_topics()
+        for topic_id in [topic_id for topic_id, topic in mirrored_topics.items() if topic.mirror == record.name]:
+            del mirrored_topics[topic_id]
             self.changed_topics.add(topic_id)
 
     def set_topic(self, record: MirrorTopicRecord) -> None:
         assert record.mirror in self.mirrors, "a copy belongs to a mirror"
-        copies = self._changing_topics()
-        known = copies.get(record.topic_id)
+        mirrored_topics = self._changing_topics()
+        known = mirrored_topics.get(record.topic_id)
         partitions = NO_PARTITIONS if known is None else known.partitions
-        copies[record.topic_id] = MirrorTopic(
+        mirrored_topics[record.topic_id] = MirrorTopic(
             mirror=record.mirror,
             topic_id=record.topic_id,
             source_topic_id=record.source_topic_id,
@@ -70,23 +70,23 @@ class MirrorsDelta:
         self.changed_topics.add(record.topic_id)
 
     def set_partition(self, record: MirrorPartitionRecord) -> None:
-        copies = self._changing_topics()
-        topic = copies[record.topic_id]
+        mirrored_topics = self._changing_topics()
+        topic = mirrored_topics[record.topic_id]
         partitions = {**topic.partitions, record.partition: record.status}
-        copies[record.topic_id] = msgspec.structs.replace(topic, partitions=partitions)
+        mirrored_topics[record.topic_id] = msgspec.structs.replace(topic, partitions=partitions)
         self.changed_partitions.add((record.topic_id, record.partition))
 
     def topic_removed(self, topic_id: bytes, name: str) -> None:
         """Forget a deleted topic. If it was mirrored, its mirror remembers the deletion."""
-        copy = self.topics.get(topic_id)
-        if copy is None:
+        mirrored = self.topics.get(topic_id)
+        if mirrored is None:
             return
-        mirror = self.mirrors[copy.mirror]
-        if copy.state == MirrorState.STOPPED:
+        mirror = self.mirrors[mirrored.mirror]
+        if mirrored.state == MirrorState.STOPPED:
             mirror = msgspec.structs.replace(mirror, deleted_topics=mirror.deleted_topics | {name})
         else:
             mirror = msgspec.structs.replace(mirror, deleted_copies=mirror.deleted_copies | {topic_id})
-        self.mirrors = {**self.mirrors, copy.mirror: mirror}
+        self.mirrors = {**self.mirrors, mirrored.mirror: mirror}
         del self._changing_topics()[topic_id]
         self.changed_topics.add(topic_id)
 
@@ -95,5 +95,5 @@ class MirrorsDelta:
         base = self._base
         mirrors = base.mirrors.keys() | image.mirrors.keys()
         self.changed |= {name for name in mirrors if base.mirrors.get(name) != image.mirrors.get(name)}
-        copies = base.mirror_topics.keys() | image.mirror_topics.keys()
-        self.changed_topics |= {i for i in copies if base.mirror_topics.get(i) != image.mirror_topics.get(i)}
+        mirrored_topics = base.mirror_topics.keys() | image.mirror_topics.keys()
+        self.changed_topics |= {i for i in mirrored_topics if base.mirror_topics.get(i) != image.mirror_topics.get(i)}

@@ -51,10 +51,12 @@ def image_records(image: MetadataImage) -> Iterator[MetadataRecord]:
     for mirror in image.mirrors.values():
         deleted = sorted(mirror.deleted_topics), sorted(mirror.deleted_copies)
         yield kinds.MirrorRecord(mirror.name, mirror.source_cluster_id, dict(mirror.settings), *deleted)
-    for copy in image.mirror_topics.values():
-        yield kinds.MirrorTopicRecord(copy.topic_id, copy.mirror, copy.source_topic_id, copy.state, copy.reason)
-        for index, status in copy.partitions.items():
-            yield kinds.MirrorPartitionRecord(copy.topic_id, index, status)
+    for mirrored in image.mirror_topics.values():
+        yield kinds.MirrorTopicRecord(
+            mirrored.topic_id, mirrored.mirror, mirrored.source_topic_id, mirrored.state, mirrored.reason
+        )
+        for index, status in mirrored.partitions.items():
+            yield kinds.MirrorPartitionRecord(mirrored.topic_id, index, status)
 
 
 def _remote_log_records(topic_id: bytes, partition: int, log: RemoteLog) -> Iterator[MetadataRecord]:

@@ -11,11 +11,11 @@ from millstream.broker.metadata import MetadataImage, MirrorState
 def mirror_findings(image: MetadataImage, may_name: Callable[[str], bool]) -> Iterator[Finding]:
     """One finding for each mirror with mirrored partitions that have failed."""
     failed: dict[str, list[tuple[str, int]]] = {}
-    for copy in image.mirror_topics.values():
-        topic = image.topics_by_id.get(copy.topic_id)
+    for mirrored in image.mirror_topics.values():
+        topic = image.topics_by_id.get(mirrored.topic_id)
         for partition in topic.partitions if topic is not None else ():
-            if topic is not None and copy.state_of(partition.partition) is MirrorState.FAILED:
-                failed.setdefault(copy.mirror, []).append((topic.name, partition.partition))
+            if topic is not None and mirrored.state_of(partition.partition) is MirrorState.FAILED:
+                failed.setdefault(mirrored.mirror, []).append((topic.name, partition.partition))
     for mirror, partitions in sorted(failed.items()):
         yield Finding(
             Kind.MIRROR_FAILED,

@@ -250,7 +250,7 @@ def test_reader_of_a_mirror_goes_on_while_its_partitions_change() -> None:
     next_offsets: dict[Position, int] = {}
 
     def begin(partition: int) -> None:
-        reader.read(Position("t", b"", partition, 0, leader_epoch=-1, copied_epoch=-1, is_compared=True))
+        reader.read(Position("t", b"", partition, 0, leader_epoch=-1, mirrored_epoch=-1, is_compared=True))
 
     with millstream.Cluster() as source:
         source.create_topic("t", partitions=len(partitions))

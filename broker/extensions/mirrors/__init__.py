@@ -12,8 +12,8 @@ replicate them as always. One node looks for new topics and for everything else 
 | `batches.py`, `portions.py` | what is appended of an answer, and how large answers are |
 | `link.py` | the copies of one mirror that this node leads |
 | `appending.py` | appends what the threads deliver, and syncs it without delaying other clients |
-| `copied_partition.py` | one copy: appends, follows the source's log start, ends transactions |
-| `copy_states.py` | the states of copies, and what happens when a copy and its source differ |
+| `mirrored_partition.py` | one copy: appends, follows the source's log start, ends transactions |
+| `partition_states.py` | the states of copies, and what happens when a copy and its source differ |
 | `refresh.py` | looks for new topics; calls what copies settings, groups and access control lists |
 | `setting_rules.py`, `group_settings.py`, `cluster_differences.py` | each difference is copied or named |
 | `outgoing.py` | the other direction |

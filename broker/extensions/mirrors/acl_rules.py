@@ -56,7 +56,7 @@ def wanted_acls(settings: MirrorSettings, rows: list[Row], skip: Skip) -> set[Ac
     found = set()
     for row in filter(rules(settings.acls_include), rows):
         try:
-            found.add(_of_copies(acl_of(row), settings))
+            found.add(_for_target(acl_of(row), settings))
         except ValueError as problem:
             skip("acl", f"{row['principal']} on {row['resource']} {row['name']}", str(problem))
     return found
@@ -92,13 +92,13 @@ def acl_of(row: Row) -> Acl:
         raise ValueError("this release does not know it") from None
 
 
-def _of_copies(acl: Acl, settings: MirrorSettings) -> Acl:
+def _for_target(acl: Acl, settings: MirrorSettings) -> Acl:
     """The same permission for the copies of its topics."""
     if acl.resource is not Resource.TOPIC or not settings.mirror_topic_prefix:
         return acl
     if acl.pattern is PatternType.LITERAL and acl.name == EVERY_NAME:
         return msgspec.structs.replace(acl, pattern=PatternType.PREFIXED, name=settings.mirror_topic_prefix)
-    return msgspec.structs.replace(acl, name=settings.copy_name(acl.name))
+    return msgspec.structs.replace(acl, name=settings.target_name(acl.name))
 
 
 def row_of(acl: Acl, settings: MirrorSettings) -> Row:

@@ -19,7 +19,7 @@ from typing import Protocol
 from millstream.broker.event_loop.background import Drainer, in_worker
 from millstream.broker.extensions.mirrors import stepwise_sync
 from millstream.broker.extensions.mirrors.batches import PIECE_BYTES_MAX
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.source_reader import (
     Compared,
     Delivery,
@@ -38,7 +38,7 @@ from millstream.wal import StorageError
 # commit of the journal, for which other clients wait.
 SYNC_INTERVAL_S = 0.2
 SYNC_BYTES_MAX = 16 * 1024 * 1024
-SYNC_COPIES_MAX = 200
+SYNC_PARTITIONS_MAX = 200
 # The part of the interval that the steps of a sync may take. Nothing is appended meanwhile.
 STEPS_S_MAX = 0.15
 # After so many answers, other clients are served. Each partition has its own, also if there are no new records.
@@ -52,17 +52,17 @@ PAUSE_S_MAX = 0.1
 class Follower(Protocol):
     """Decides what happens next to a copy. `Link` implements it."""
 
-    def reads_from(self, position: Position) -> CopiedPartition | None:
+    def reads_from(self, position: Position) -> MirroredPartition | None:
         """The copy that is fetched from there. None if it is not fetched any more, or from elsewhere."""
         ...
 
-    def begins_after_gap(self, copy: CopiedPartition, fetched: Fetched) -> bool:
+    def begins_after_gap(self, mirrored: MirroredPartition, fetched: Fetched) -> bool:
         """Whether the source lacks what the copy needs next. The answer is then not appended."""
         ...
 
-    def appended(self, copy: CopiedPartition) -> None: ...
+    def appended(self, mirrored: MirroredPartition) -> None: ...
 
-    def failed(self, copy: CopiedPartition, problem: str) -> None: ...
+    def failed(self, mirrored: MirroredPartition, problem: str) -> None: ...
 
     async def ended(self, reader: SourceReader, delivery: Refused | Compared | Differs | Ended) -> None:
         """A reader has stopped fetching one partition, or all of them."""
@@ -79,7 +79,7 @@ class Appender:
         self._deliveries: deque[tuple[SourceReader, Delivery]] = deque()
         self._appending = Drainer(f"mirror-{name}-append", self._append_all, loop=self._loop)
         # What is appended, but not synced yet, and the readers that must know when it is durable.
-        self._unsynced: dict[CopiedPartition, None] = {}
+        self._unsynced: dict[MirroredPartition, None] = {}
         self._unsynced_bytes = 0
         self._stored: list[Callable[[], None]] = []
         self._sync_at_s = 0.0
@@ -127,25 +127,25 @@ class Appender:
     async def _fetched(self, reader: SourceReader, fetched: Fetched) -> None:
         if fetched.size_bytes:
             self._stored.append(partial(reader.stored, fetched.size_bytes))
-        copy = self._follower.reads_from(fetched.position)
-        if copy is not None and copy.is_current and not self._follower.begins_after_gap(copy, fetched):
+        mirrored = self._follower.reads_from(fetched.position)
+        if mirrored is not None and mirrored.is_current and not self._follower.begins_after_gap(mirrored, fetched):
             if fetched.size_bytes:
-                self._unsynced[copy] = None
+                self._unsynced[mirrored] = None
                 self._unsynced_bytes += fetched.size_bytes
-            await self._append(copy, fetched)
+            await self._append(mirrored, fetched)
 
-    async def _append(self, copy: CopiedPartition, fetched: Fetched) -> None:
+    async def _append(self, mirrored: MirroredPartition, fetched: Fetched) -> None:
         try:
             for _, piece in fetched.pieces:
-                copy.append(piece)
+                mirrored.append(piece)
                 await self._serve_clients(len(piece))
-                if copy.position is not fetched.position or not copy.is_current:
+                if mirrored.position is not fetched.position or not mirrored.is_current:
                     return
-            copy.answered(fetched)
+            mirrored.answered(fetched)
         except (KafkaError, StorageError) as error:
-            self._follower.failed(copy, str(error))
+            self._follower.failed(mirrored, str(error))
         else:
-            self._follower.appended(copy)
+            self._follower.appended(mirrored)
 
     async def _serve_clients(self, appended_bytes: int) -> None:
         """Let the event loop serve other clients.
@@ -159,7 +159,7 @@ class Appender:
 
     @property
     def _is_full(self) -> bool:
-        return self._unsynced_bytes >= SYNC_BYTES_MAX or len(self._unsynced) >= SYNC_COPIES_MAX
+        return self._unsynced_bytes >= SYNC_BYTES_MAX or len(self._unsynced) >= SYNC_PARTITIONS_MAX
 
     @property
     def _must_sync(self) -> bool:
@@ -167,11 +167,11 @@ class Appender:
 
     async def _sync(self) -> None:
         """Sync what was appended, and let the journal have it."""
-        copies, stored, has_time = list(self._unsynced), self._stored, not self._is_full
+        mirrored_partitions, stored, has_time = list(self._unsynced), self._stored, not self._is_full
         self._unsynced, self._unsynced_bytes, self._stored = {}, 0, []
         steps_s = 0.0
         try:
-            large = [copy.records for copy in copies if copy.records.needs_sync]
+            large = [mirrored.records for mirrored in mirrored_partitions if mirrored.records.needs_sync]
             if large:
                 if has_time and stepwise_sync.IS_SUPPORTED:
                     steps_s = await self._sync_in_steps(large)
@@ -179,8 +179,8 @@ class Appender:
                 await asyncio.gather(*(records.sync() for records in large))
                 await asyncio.sleep(min(time.monotonic() - began_s, PAUSE_S_MAX))
         finally:
-            for copy in copies:
-                copy.journal()
+            for mirrored in mirrored_partitions:
+                mirrored.journal()
         for each in stored:
             self._partitions.when_durable(each)
         self._sync_at_s = self._loop.time() + SYNC_INTERVAL_S - steps_s

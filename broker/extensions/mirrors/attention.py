@@ -13,43 +13,43 @@ from heapq import heappop, heappush
 from itertools import count, islice
 
 from millstream.broker.event_loop.background import Drainer
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 
-COPIES_PER_STEP = 50
+PARTITIONS_PER_STEP = 50
 
 
-async def in_steps(copies: Iterable[CopiedPartition]) -> AsyncIterator[CopiedPartition]:
-    """Iterate over copies. Other clients are served after every COPIES_PER_STEP copies."""
-    for number, copy in enumerate(copies, 1):
-        yield copy
-        if number % COPIES_PER_STEP == 0:
+async def in_steps(mirrored_partitions: Iterable[MirroredPartition]) -> AsyncIterator[MirroredPartition]:
+    """Iterate over mirrored partitions. Other clients are served after every PARTITIONS_PER_STEP of them."""
+    for number, mirrored in enumerate(mirrored_partitions, 1):
+        yield mirrored
+        if number % PARTITIONS_PER_STEP == 0:
             await asyncio.sleep(0)
 
 
 class Attention:
     """A queue of copies to examine. `examine` finds out what a copy needs, and begins it."""
 
-    def __init__(self, name: str, examine: Callable[[CopiedPartition], None]) -> None:
+    def __init__(self, name: str, examine: Callable[[MirroredPartition], None]) -> None:
         self._examine = examine
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[CopiedPartition, None] = {}
+        self._waiting: dict[MirroredPartition, None] = {}
         self._examining = Drainer(f"mirror-{name}-examine", self._examine_all, loop=self._loop)
         # When copies are examined again, the earliest first. The number keeps copies from being compared.
-        self._later: list[tuple[float, int, CopiedPartition]] = []
+        self._later: list[tuple[float, int, MirroredPartition]] = []
         self._numbers = count()
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopped = False
 
-    def need(self, copies: Iterable[CopiedPartition]) -> None:
+    def need(self, mirrored_partitions: Iterable[MirroredPartition]) -> None:
         """Examine these copies soon, because something has happened to them."""
-        self._waiting.update(dict.fromkeys(copies))
+        self._waiting.update(dict.fromkeys(mirrored_partitions))
         if self._waiting and not self._is_stopped:
             self._examining.begin()
 
-    def need_at(self, copy: CopiedPartition, at_s: float) -> None:
+    def need_at(self, mirrored: MirroredPartition, at_s: float) -> None:
         """Examine this copy again later. `at_s` is a time of the monotonic clock."""
-        heappush(self._later, (at_s, next(self._numbers), copy))
-        if self._later[0][2] is copy:
+        heappush(self._later, (at_s, next(self._numbers), mirrored))
+        if self._later[0][2] is mirrored:
             self._set_timer()
 
     async def stop(self) -> None:
@@ -60,9 +60,9 @@ class Attention:
 
     async def _examine_all(self) -> None:
         while self._waiting:
-            for copy in list(islice(self._waiting, COPIES_PER_STEP)):
-                del self._waiting[copy]
-                self._examine(copy)
+            for mirrored in list(islice(self._waiting, PARTITIONS_PER_STEP)):
+                del self._waiting[mirrored]
+                self._examine(mirrored)
             await asyncio.sleep(0)
 
     def _set_timer(self) -> None:

@@ -104,9 +104,9 @@ async def sync_late_records(run: MirrorRun) -> None:
 def promoted(image: MetadataImage, mirror: str, matches: Callable[[str], bool]) -> Mapping[TopicPartition, int]:
     """Where the copies ended that are ordinary topics now. A partition that was added later ended at 0."""
     return {
-        (topic.name, index): max(0, copy.partition(index).end_offset)
-        for copy in image.mirror_topics.values()
-        if copy.mirror == mirror and copy.state == MirrorState.STOPPED
-        if (topic := image.topics_by_id.get(copy.topic_id)) is not None and matches(topic.name)
+        (topic.name, index): max(0, mirrored.partition(index).end_offset)
+        for mirrored in image.mirror_topics.values()
+        if mirrored.mirror == mirror and mirrored.state == MirrorState.STOPPED
+        if (topic := image.topics_by_id.get(mirrored.topic_id)) is not None and matches(topic.name)
         for index in range(len(topic.partitions))
     }

@@ -59,10 +59,10 @@ def name_fewer_replicas(
     `topics` are names at the source. Raises ClientError."""
     if not topics:
         return
-    theirs, ours = _replicas(source, sorted(topics)), _replicas(target, sorted(map(settings.copy_name, topics)))
+    theirs, ours = _replicas(source, sorted(topics)), _replicas(target, sorted(map(settings.target_name, topics)))
     remarks = Remarks()
     for name, count in sorted(theirs.items()):
-        if (copied := ours.get(settings.copy_name(name), count)) < count:
+        if (copied := ours.get(settings.target_name(name), count)) < count:
             remarks.add("replication", "factor", name, f"it is {count} at the source, and {copied} at the copy")
     remarks.report(skip)
 
@@ -90,10 +90,10 @@ def name_broker_differences(skip: Skip, source: Configs, target: Configs) -> Non
 
 def _allows_more(difference: Difference) -> bool:
     """Whether it is a limit, and everything that the source allows is within that of the copy."""
-    setting, source, copy = difference
-    if setting == "num.partitions" or not (source and source.isdecimal() and copy and copy.isdecimal()):
+    setting, source, target = difference
+    if setting == "num.partitions" or not (source and source.isdecimal() and target and target.isdecimal()):
         return False
-    return int(copy) < int(source) if ".min." in setting else int(copy) > int(source)
+    return int(target) < int(source) if ".min." in setting else int(target) > int(source)
 
 
 def _broker_settings(client: Client) -> Configs:

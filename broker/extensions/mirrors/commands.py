@@ -30,7 +30,7 @@ from millstream.broker.controller.mirrors import (
     RemoveMirror,
     SetMirror,
     require_mirrors_level,
-    require_no_copies,
+    require_no_mirrored_topics,
     unknown_mirror,
 )
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
@@ -112,7 +112,7 @@ async def _create(mirrors: Mirrors, command: CreateMirror) -> Outcome:
     await require_registry(mirrors.services, settings)
     if settings.mirror_direction == "out":
         names = [name for name in sorted(image.topics_by_name) if not is_internal(name)]
-        topics = list(filter(settings.copies_topic, names))
+        topics = list(filter(settings.includes_topic, names))
         if not topics and settings.topics_include != ".*":
             raise KafkaError(ErrorCode.INVALID_REQUEST, _no_match(settings, "this cluster", names))
         await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
@@ -151,13 +151,13 @@ async def _read_source(name: str, settings: MirrorSettings) -> SourceMetadata:
         raise KafkaError(error.code, f"{error.message}. {advice}") from None
 
 
-def _circle(settings: MirrorSettings, copy: str) -> KafkaError:
+def _circle(settings: MirrorSettings, target: str) -> KafkaError:
     """The error for a topic that would be mirrored in a circle.
 
     If both clusters copied the same topic from each other, nobody could write to it."""
     return KafkaError(
         ErrorCode.INVALID_REQUEST,
-        f"the source copies {settings.source_name(copy)} from this cluster, or gets it from a mirror here. To move "
+        f"the source copies {settings.source_name(target)} from this cluster, or gets it from a mirror here. To move "
         "back, end that first: `millstream mirrors promote` there, or `delete` here. To copy in both directions, "
         "give the copies on each side a prefix (--prefix)",
     )
@@ -205,7 +205,7 @@ async def _alter(mirrors: Mirrors, command: AlterMirror) -> Outcome:
 async def _delete(mirrors: Mirrors, command: DeleteMirror) -> Outcome:
     mirror = mirrors.known(command.name)
     status = await describe_one(mirrors, command.name)
-    require_no_copies(mirrors.services.metadata.image, command.name)  # also for a dry run
+    require_no_mirrored_topics(mirrors.services.metadata.image, command.name)  # also for a dry run
     outcome = Outcome(topics=[topic.name for topic in status.topics])
     if not command.dry_run:
         problems = await release_registry(mirrors, mirror, deleted=command.name)

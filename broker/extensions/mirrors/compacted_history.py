@@ -61,17 +61,17 @@ class Side(Log):
         return not data.error_code and data.diverging_epoch.epoch < 0
 
 
-def have_same_history(source: Side, copy: Side, end: int) -> bool:
+def have_same_history(source: Side, target: Side, end: int) -> bool:
     """Whether both sides provably have the same history up to `end`, the offset up to which the source was copied."""
-    source_end, epoch = source.end(), copy.last_epoch(end)
-    if min(source_end, copy.end()) < end or epoch is None or not source.has_epoch(epoch, end):
+    source_end, epoch = source.end(), target.last_epoch(end)
+    if min(source_end, target.end()) < end or epoch is None or not source.has_epoch(epoch, end):
         return False
-    start, count = max(source.start(), copy.start()), OFFSETS_MIN
+    start, count = max(source.start(), target.start()), OFFSETS_MIN
     if start >= end:
         return False  # nothing is left to compare
     while True:
         first = max(start, end - count)
-        there, here = ({each.offset: each for each in side.seen(first, end)} for side in (source, copy))
+        there, here = ({each.offset: each for each in side.seen(first, end)} for side in (source, target))
         shared = there.keys() & here.keys()
         if any(there[offset] != here[offset] for offset in shared):
             return False

@@ -27,7 +27,7 @@ class Missing(NamedTuple):
 
 async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
     """Why these copies are incomplete. Raises KafkaError if the source does not answer."""
-    copies = {
+    mirrored_partitions = {
         (topic.name, partition.partition): (topic, partition) for topic in topics for partition in topic.partitions
     }
 
@@ -35,7 +35,7 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
         metadata = read_metadata(client, link.settings, [topic.name for topic in topics])
         require_same_cluster(link.mirror, metadata)
         found = {(name, each.partition_index) for name, topic in metadata.topics.items() for each in topic.partitions}
-        names = sorted(found | copies.keys())
+        names = sorted(found | mirrored_partitions.keys())
         named = {(link.settings.source_name(name), index): (name, index) for name, index in names}
         return {named[one]: offset for one, offset in list_offsets(client, named, LATEST).items()}
 
@@ -44,11 +44,11 @@ async def find_missing(link: Link, topics: Sequence[TopicStatus]) -> Missing:
     except KafkaError as error:
         raise without_source(link.name, error) from None
     whys = (
-        why_incomplete("{}-{}".format(*one), *copies.get(one, (None, None)), source_end=found.offset)
+        why_incomplete("{}-{}".format(*one), *mirrored_partitions.get(one, (None, None)), source_end=found.offset)
         for one, found in ends.items()
     )
     refusals = [why for why in whys if why]
-    return Missing(refusals, has_new_partitions=len(ends) > len(copies), ends=ends)
+    return Missing(refusals, has_new_partitions=len(ends) > len(mirrored_partitions), ends=ends)
 
 
 async def still_growing(link: Link, topics: Sequence[TopicStatus], before: Missing) -> list[str]:
@@ -58,15 +58,15 @@ async def still_growing(link: Link, topics: Sequence[TopicStatus], before: Missi
     return ["{}-{} still gets records at the source".format(*one) for one in growing]
 
 
-def why_incomplete(name: str, topic: TopicStatus | None, copy: PartitionStatus | None, *, source_end: int) -> str:
+def why_incomplete(name: str, topic: TopicStatus | None, mirrored: PartitionStatus | None, *, source_end: int) -> str:
     """Why a partition is not equal to its source. Empty if it is. None: it does not exist here yet."""
-    if copy is None or topic is None:
+    if mirrored is None or topic is None:
         return f"{name}: {source_end} records are not copied yet" if source_end else ""
-    if copy.state == MirrorState.FAILED.name:
-        return f"{name} has failed: {copy.reason or topic.reason}"
-    if copy.state == MirrorState.LOG_TRUNCATION.name or copy.end_offset > source_end:
+    if mirrored.state == MirrorState.FAILED.name:
+        return f"{name} has failed: {mirrored.reason or topic.reason}"
+    if mirrored.state == MirrorState.LOG_TRUNCATION.name or mirrored.end_offset > source_end:
         return f"{name} has records that the source lacks, or is still being compared with it"
-    missing = source_end - max(copy.end_offset, 0)
+    missing = source_end - max(mirrored.end_offset, 0)
     return f"{name}: {missing} records are not copied yet" if missing else ""
 
 
@@ -106,8 +106,8 @@ def not_sent(topics: Sequence[TopicStatus], ends: Mapping[TopicPartition, int]) 
 def final_end(image: MetadataImage, topic: str, partition: int) -> int:
     """Where a copy ended when it was stopped. -1 until its leader has reported it."""
     found = image.topics_by_name.get(topic)
-    copy = None if found is None else image.mirror_topics.get(found.topic_id)
-    return -1 if copy is None else copy.partition(partition).end_offset
+    mirrored = None if found is None else image.mirror_topics.get(found.topic_id)
+    return -1 if mirrored is None else mirrored.partition(partition).end_offset
 
 
 def at_risk(topics: Sequence[TopicStatus], image: MetadataImage) -> list[str]:

@@ -70,7 +70,10 @@ class GroupCopier:
     ) -> None:
         for group in list_groups(source):
             # Older clusters do not report the type, and have no share groups.
-            if self.settings.copies_group(group.group_id) and (group.group_type.lower() == SHARE_PROTOCOL) == is_share:
+            if (
+                self.settings.includes_group(group.group_id)
+                and (group.group_type.lower() == SHARE_PROTOCOL) == is_share
+            ):
                 try:
                     copy(group.group_id, source, target)
                 except KafkaError as error:
@@ -78,7 +81,7 @@ class GroupCopier:
 
     def _copy_group(self, group: str, source: Client, target: Client) -> None:
         found = committed_in_full(source, group).items()
-        offsets = {self._copy_of(one): committed for one, committed in found if one[0] in self.topics}
+        offsets = {self._at_target(one): committed for one, committed in found if one[0] in self.topics}
         if not offsets:
             return
         known = {one: each.offset for one, each in committed_in_full(target, group).items()}
@@ -95,7 +98,7 @@ class GroupCopier:
     def _copy_share_group(self, group: str, source: Client, target: Client) -> None:
         offsets = {}
         for one, position in share_positions(source, group, self.topics).items():
-            offsets[self._copy_of(one)] = position.start
+            offsets[self._at_target(one)] = position.start
             if position.finished != 0:
                 self.skip(FINISHED_JOBS, "of {} in {}-{}".format(group, *one), why_repeated(position))
         if not offsets:
@@ -109,8 +112,8 @@ class GroupCopier:
         if changes := self._forward(group, offsets, known, target):
             set_start_offsets(target, group, changes)
 
-    def _copy_of(self, partition: TopicPartition) -> TopicPartition:
-        return self.settings.copy_name(partition[0]), partition[1]
+    def _at_target(self, partition: TopicPartition) -> TopicPartition:
+        return self.settings.target_name(partition[0]), partition[1]
 
     def _forward(
         self, group: str, offsets: Mapping[TopicPartition, int], known: Mapping[TopicPartition, int], target: Client

@@ -81,7 +81,7 @@ def settings_of_groups(
     if not _has_group_settings(source):
         return
     types = {each.group_id: each.group_type.lower() for each in list_groups(source)}
-    names = sorted(filter(settings.copies_group, {*types, *_configured(source, skip)}))
+    names = sorted(filter(settings.includes_group, {*types, *_configured(source, skip)}))
     theirs, ours = (_described(client, names, skip) for client in (source, target))
     paces: dict[Difference, list[str]] = {}
     for group, configs in theirs.items():
@@ -90,7 +90,7 @@ def settings_of_groups(
             paces.setdefault(each, []).append(group)
         used = settings_that_count(types.get(group, ""), configs, here)
         sides = (
-            _for_copies({name: configs[name] for name in used if name in configs}, settings, topics),
+            _for_target({name: configs[name] for name in used if name in configs}, settings, topics),
             {name: here[name] for name in used if name in here},
         )
         has_work = any(plan(*sides, _never, lambda _: "")) or is_own(configs, DEAD_LETTER_QUEUE)
@@ -101,11 +101,11 @@ def settings_of_groups(
             skip(DEFAULT_PACE, each.setting, f"{each.text}. Each cluster keeps the default that suits its brokers")
 
 
-def other_paces(group_type: str, source: Configs, copy: Configs) -> list[Difference]:
+def other_paces(group_type: str, source: Configs, target: Configs) -> list[Difference]:
     """The intervals that a group of this type uses, and for which the two sides have different defaults."""
-    used = [name for name in source if name.startswith(PREFIXES.get(group_type, ())) and name in copy]
-    paces = [name for name in used if _is_default_pace(name, source, copy)]
-    return differences(*({name: side[name] for name in paces} for side in (source, copy)))
+    used = [name for name in source if name.startswith(PREFIXES.get(group_type, ())) and name in target]
+    paces = [name for name in used if _is_default_pace(name, source, target)]
+    return differences(*({name: side[name] for name in paces} for side in (source, target)))
 
 
 def _is_default_pace(name: str, *sides: Configs) -> bool:
@@ -151,13 +151,13 @@ def _described(client: Client, names: list[str], skip: Skip) -> dict[str, Config
     return dict(found)
 
 
-def _for_copies(configs: Configs, settings: MirrorSettings, topics: Collection[str]) -> Configs:
+def _for_target(configs: Configs, settings: MirrorSettings, topics: Collection[str]) -> Configs:
     """A group's settings as the target needs them: the dead letter queue has the name of its copy."""
     queue = configs.get(DEAD_LETTER_QUEUE)
     if queue is None or not queue.value or queue.value not in topics:
         return configs
     renamed = copy(queue)
-    renamed.value = settings.copy_name(queue.value)
+    renamed.value = settings.target_name(queue.value)
     return {**configs, DEAD_LETTER_QUEUE: renamed}
 
 

@@ -50,7 +50,7 @@ class Tail(NamedTuple):
     `aborted`: the first offset of each transaction that the promotion has aborted, by producer id."""
 
     source: Log
-    copy: TopicPartition
+    target: TopicPartition
     start: int
     end: int
     promoted_end: int
@@ -90,9 +90,9 @@ class LateRecords:
                 )
         return found
 
-    def first_aborted(self, copy: TopicPartition) -> int:
+    def first_aborted(self, target: TopicPartition) -> int:
         """From this offset on, the source can have committed records that the copy has aborted."""
-        return min(self._aborted(copy).values(), default=self._ends[copy])
+        return min(self._aborted(target).values(), default=self._ends[target])
 
     def append(self, name: str, seconds_max: float) -> tuple[int, list[str], bool]:
         """Append late records to their copies. Returns how many, what was refused, and whether time ran out."""
@@ -117,15 +117,15 @@ class LateRecords:
         self, producer: TransactionalProducer, tail: Tail, records: list[Record], position: int
     ) -> tuple[int, str]:
         """Append late records in one transaction. Returns how many it has appended, and why the others were refused."""
-        topic, count, refusal = tail.copy[0], 0, ""
+        topic, count, refusal = tail.target[0], 0, ""
         limit = describe_topics_configs(self._own, [topic], keys=[BATCH_LIMIT])[topic][BATCH_LIMIT].value
         for batch in batches_of(records, int(limit or 0)):
-            if refused := producer.write({tail.copy: batch.encode}).refused:
+            if refused := producer.write({tail.target: batch.encode}).refused:
                 position = batch.sources[0][0]
-                refusal = f"the record at offset {position} is refused here: {refused[tail.copy]}"
+                refusal = f"the record at offset {position} is refused here: {refused[tail.target]}"
                 break
             count += batch.count
-        entry = Record(0, time.time_ns() // 1_000_000, self._key(tail.copy), b"%d" % position)
+        entry = Record(0, time.time_ns() // 1_000_000, self._key(tail.target), b"%d" % position)
         for error in producer.write({PROGRESS: partial(encode_records, [entry])}).refused.values():
             raise error
         producer.commit()
@@ -147,23 +147,23 @@ class LateRecords:
         ends, stable = end_offsets(source, led), end_offsets(source, led, read_committed=True)
         firsts, progress = first_offsets(source, led), self._progress()
         for one in led:
-            log, copy = Log(source, one), (settings.copy_name(one[0]), one[1])
-            promoted_end = self._ends.get(copy, 0)
+            log, target = Log(source, one), (settings.target_name(one[0]), one[1])
+            promoted_end = self._ends.get(target, 0)
             if ends[one] < promoted_end:
                 self._doubt(log, f"the source ends at offset {ends[one]}, so it has lost records or is another topic")
             elif stable[one] < ends[one]:
                 self._doubt(log, "a transaction is open at the source. If it commits, the copy lacks its records")
             if ends[one] <= promoted_end:
                 continue  # each end of a transaction takes an offset
-            if promoted_end and not self._own.with_leader([copy]):
+            if promoted_end and not self._own.with_leader([target]):
                 self._doubt(log, "the copy has no leader")
                 continue
-            aborted, done = self._aborted(copy), progress.get(self._key(copy), 0)
+            aborted, done = self._aborted(target), progress.get(self._key(target), 0)
             start = max(done, min(aborted.values(), default=promoted_end))
             if firsts[one] > max(done, promoted_end) and not self._own_producers:
                 self._doubt(log, f"the source has deleted what it got after the promotion, up to offset {firsts[one]}")
             if max(start, firsts[one]) < stable[one]:
-                yield Tail(log, copy, max(start, firsts[one]), stable[one], promoted_end, aborted)
+                yield Tail(log, target, max(start, firsts[one]), stable[one], promoted_end, aborted)
 
     def _read(self, tail: Tail) -> Iterator[tuple[list[Record], int]]:
         """The late records of each answer, and the offset after it."""
@@ -204,16 +204,16 @@ class LateRecords:
 
     # --- what this cluster has --------------------------------------------------------------------------------------
 
-    def _aborted(self, copy: TopicPartition) -> dict[int, int]:
+    def _aborted(self, target: TopicPartition) -> dict[int, int]:
         """The first offset of each transaction that the promotion has aborted, by producer id.
 
         The markers of the promotion begin at the end of what was copied."""
-        end = self._ends.get(copy, 0)
+        end = self._ends.get(target, 0)
 
         def read() -> PartitionData:
-            data = fetch_batch(self._own, copy, end, read_committed=True)
+            data = fetch_batch(self._own, target, end, read_committed=True)
             if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:  # they have expired
-                check(data.error_code, None, about="{}-{}".format(*copy))
+                check(data.error_code, None, about="{}-{}".format(*target))
             return data
 
         found = self._own.retry(read).aborted_transactions if end else None
@@ -223,11 +223,13 @@ class LateRecords:
     def _topic_ids(self) -> dict[str, bytes]:
         return {topic.name or "": topic.topic_id for topic in self._own.retry(lambda: self._own.metadata(None)).topics}
 
-    def _key(self, copy: TopicPartition) -> bytes:
+    def _key(self, target: TopicPartition) -> bytes:
         """The key of a partition's progress.
 
         It includes the end offset, because a topic can be a copy again, and be promoted at another offset."""
-        return f"{uuid_text(self._topic_ids.get(copy[0], bytes(16)))} {copy[1]} {self._ends.get(copy, 0)}".encode()
+        return (
+            f"{uuid_text(self._topic_ids.get(target[0], bytes(16)))} {target[1]} {self._ends.get(target, 0)}".encode()
+        )
 
     def _progress(self) -> dict[bytes | None, int]:
         if PROGRESS_TOPIC not in partition_counts(self._own, [PROGRESS_TOPIC]):

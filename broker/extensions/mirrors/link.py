@@ -28,8 +28,8 @@ from millstream.broker.controller.mirrors import EPOCH_MARGIN
 from millstream.broker.event_loop.background import Drainer, growing_pause_s, in_worker, short_pauses
 from millstream.broker.extensions.mirrors.appending import Appender
 from millstream.broker.extensions.mirrors.attention import Attention, in_steps
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
-from millstream.broker.extensions.mirrors.copy_states import CREATED_AGAIN, CopyStates, Report
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
+from millstream.broker.extensions.mirrors.partition_states import CREATED_AGAIN, PartitionStates, Report
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings
 from millstream.broker.extensions.mirrors.source import Source, SourceMetadata, connection_problem
 from millstream.broker.extensions.mirrors.source_reader import (
@@ -105,41 +105,41 @@ class Link:
         self.name = mirror.name
         self.settings: MirrorSettings = parse_settings(mirror.settings)
         self.source = Source(mirror.name, self.settings)
-        self.copies: dict[tuple[bytes, int], CopiedPartition] = {}
-        self._states = CopyStates(mirror.name, node_id, publisher, clock, report)
+        self.mirrored_partitions: dict[tuple[bytes, int], MirroredPartition] = {}
+        self._states = PartitionStates(mirror.name, node_id, publisher, clock, report)
         self._loop = asyncio.get_running_loop()
-        self._reading: dict[Position, CopiedPartition] = {}
+        self._reading: dict[Position, MirroredPartition] = {}
         self._readers: dict[int, SourceReader] = {}
         self._pace = Pace(float(self.settings.mirror_replication_throttled_rate))
         self._appender = Appender(self.name, partitions, self)
         self._attention = Attention(self.name, self._examine)
         # Copies that wait until somebody knows who leads them at the source.
-        self._unassigned: dict[CopiedPartition, None] = {}
+        self._unassigned: dict[MirroredPartition, None] = {}
         self._assigning = Drainer(f"mirror-{self.name}-assign", self._assign_all, loop=self._loop)
         self._logged_problem = ""
 
     # --- which partitions -------------------------------------------------------------------------------------------
 
-    def lead(self, copy: CopiedPartition) -> None:
+    def lead(self, mirrored: MirroredPartition) -> None:
         """Take over a partition that this node leads, in a new leader epoch or after a truncation."""
-        former = self.copies.get(copy.key)
+        former = self.mirrored_partitions.get(mirrored.key)
         if former is not None:
-            copy.progress = former.progress
-        self.drop(copy.key)
-        self.copies[copy.key] = copy
-        self.tend([copy])
+            mirrored.progress = former.progress
+        self.drop(mirrored.key)
+        self.mirrored_partitions[mirrored.key] = mirrored
+        self.tend([mirrored])
 
     def drop(self, key: tuple[bytes, int]) -> None:
-        former = self.copies.pop(key, None)
+        former = self.mirrored_partitions.pop(key, None)
         if former is not None:
             self._stop_reading(former)
             former.journal()
             if former.task is not None:
                 former.task.cancel()
 
-    def tend(self, copies: Iterable[CopiedPartition]) -> None:
+    def tend(self, mirrored_partitions: Iterable[MirroredPartition]) -> None:
         """Examine these copies again, because their states or leaders may have changed."""
-        self._attention.need(copies)
+        self._attention.need(mirrored_partitions)
 
     def set_share(self, share: float) -> None:
         """The part of the mirror's rate that this node may use."""
@@ -147,7 +147,7 @@ class Link:
 
     async def stop(self) -> None:
         await self._attention.stop()
-        for key in list(self.copies):
+        for key in list(self.mirrored_partitions):
             self.drop(key)
         for reader in self._readers.values():
             reader.stop()
@@ -159,26 +159,26 @@ class Link:
 
     # --- what a copy needs ------------------------------------------------------------------------------------------
 
-    def _examine(self, copy: CopiedPartition) -> None:
+    def _examine(self, mirrored: MirroredPartition) -> None:
         """Start or stop what the state of the partition asks for."""
-        if self.copies.get(copy.key) is not copy:
+        if self.mirrored_partitions.get(mirrored.key) is not mirrored:
             return
-        state = self._states.state_of(copy)
-        if state not in READ_STATES or not copy.is_wanted:
-            copy.is_wanted, copy.progress.advanced_s = state in READ_STATES, time.monotonic()
+        state = self._states.state_of(mirrored)
+        if state not in READ_STATES or not mirrored.is_wanted:
+            mirrored.is_wanted, mirrored.progress.advanced_s = state in READ_STATES, time.monotonic()
         if state not in READ_STATES:
-            self._stop_reading(copy)
-        if state is MirrorState.STOPPING and not copy.is_stopping:
+            self._stop_reading(mirrored)
+        if state is MirrorState.STOPPING and not mirrored.is_stopping:
             # This neither waits for the source nor for the next attempt to reach it.
-            copy.is_stopping, copy.failures, copy.retry_at_s = True, 0, 0.0
-        if copy.task is not None or not copy.is_current or copy.retry_at_s > time.monotonic():
+            mirrored.is_stopping, mirrored.failures, mirrored.retry_at_s = True, 0, 0.0
+        if mirrored.task is not None or not mirrored.is_current or mirrored.retry_at_s > time.monotonic():
             return  # it is examined again when the work ends, in the next leader epoch, or at that time
         if state is MirrorState.STOPPING:
-            self._begin(copy, self._states.finish(copy))
-        elif copy.events or (state is MirrorState.LOG_TRUNCATION and copy.is_aligned):
-            self._begin(copy, self._states.send_news(copy))
-        elif state in READ_STATES and copy.position is None:
-            self._unassigned[copy] = None
+            self._begin(mirrored, self._states.finish(mirrored))
+        elif mirrored.events or (state is MirrorState.LOG_TRUNCATION and mirrored.is_aligned):
+            self._begin(mirrored, self._states.send_news(mirrored))
+        elif state in READ_STATES and mirrored.position is None:
+            self._unassigned[mirrored] = None
             self._assigning.begin()
 
     # --- who reads what ---------------------------------------------------------------------------------------------
@@ -187,81 +187,85 @@ class Link:
         while self._unassigned:
             await self._assign(list(self._unassigned))
 
-    async def _assign(self, waiting: list[CopiedPartition]) -> None:
+    async def _assign(self, waiting: list[MirroredPartition]) -> None:
         try:
-            metadata = await self.source.metadata(sorted({copy.partition.topic for copy in waiting}))
+            metadata = await self.source.metadata(sorted({mirrored.partition.topic for mirrored in waiting}))
             require_same_cluster(self.mirror, metadata)
         except (ClientError, KafkaError, ProtocolError, OSError) as error:
             problem = connection_problem(error, self.settings)
-            async for copy in in_steps(waiting):
-                del self._unassigned[copy]
-                if self._may_read(copy):
-                    self._back_off(copy, problem)
+            async for mirrored in in_steps(waiting):
+                del self._unassigned[mirrored]
+                if self._may_read(mirrored):
+                    self._back_off(mirrored, problem)
             return
-        for copy in waiting:
-            del self._unassigned[copy]
-            if self._may_read(copy):
-                copy.retry_at_s = 0.0
+        for mirrored in waiting:
+            del self._unassigned[mirrored]
+            if self._may_read(mirrored):
+                mirrored.retry_at_s = 0.0
                 try:
-                    self._read(copy, metadata)
+                    self._read(mirrored, metadata)
                 except (KafkaError, StorageError) as error:
-                    self._back_off(copy, str(error))
+                    self._back_off(mirrored, str(error))
                 await asyncio.sleep(0)  # it can read the last batch from the disk
 
-    def _may_read(self, copy: CopiedPartition) -> bool:
+    def _may_read(self, mirrored: MirroredPartition) -> bool:
         """Whether a copy that was waiting for a reader still needs one."""
-        is_idle = copy.is_current and copy.position is None and copy.task is None
-        return is_idle and self.copies.get(copy.key) is copy and self._states.state_of(copy) in READ_STATES
+        is_idle = mirrored.is_current and mirrored.position is None and mirrored.task is None
+        return (
+            is_idle
+            and self.mirrored_partitions.get(mirrored.key) is mirrored
+            and self._states.state_of(mirrored) in READ_STATES
+        )
 
-    def _read(self, copy: CopiedPartition, metadata: SourceMetadata) -> None:
+    def _read(self, mirrored: MirroredPartition, metadata: SourceMetadata) -> None:
         """Let the thread of its leader fetch this partition."""
-        partition, topic = copy.partition, self._states.topic_of(copy)
+        partition, topic = mirrored.partition, self._states.topic_of(mirrored)
         if topic is None:
             return
         leader = metadata.leader(partition.topic, partition.index)
         if leader is None:
             code = metadata.hidden.get(partition.topic)
-            self._back_off(copy, f"the partition has no leader at the source{f' ({code.name})' if code else ''}")
+            self._back_off(mirrored, f"the partition has no leader at the source{f' ({code.name})' if code else ''}")
             return
         source_id = metadata.topics[partition.topic].topic_id
         is_identified = any(topic.source_topic_id) and any(source_id)
         if is_identified and source_id != topic.source_topic_id:
-            self._begin(copy, self._states.fail_topic(topic, CREATED_AGAIN))
+            self._begin(mirrored, self._states.fail_topic(topic, CREATED_AGAIN))
             return
         # Releases before Kafka 2.1 do not say their epoch, but their batches have it.
-        source_epoch = max(leader.leader_epoch, copy.copied_epoch)
-        if source_epoch + EPOCH_MARGIN > copy.leader_epoch:
-            self._begin(copy, self._states.stay_above(copy, source_epoch))
+        source_epoch = max(leader.leader_epoch, mirrored.mirrored_epoch)
+        if source_epoch + EPOCH_MARGIN > mirrored.leader_epoch:
+            self._begin(mirrored, self._states.stay_above(mirrored, source_epoch))
             return
         # A source that was restored from a backup can use the same leader epochs again, for other records.
-        was_away = copy.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
-        must_compare = was_away or self._states.state_of(copy) is MirrorState.LOG_TRUNCATION or not is_identified
-        is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == copy.refused_epoch
+        was_away = mirrored.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
+        must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
+        is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == mirrored.refused_epoch
         position = Position(
             topic=metadata.topics[partition.topic].name or "",  # the copy can have another one
             topic_id=source_id,
             partition=partition.index,
-            offset=copy.end_offset,
+            offset=mirrored.end_offset,
             leader_epoch=-1 if is_epoch_wrong else leader.leader_epoch,
-            copied_epoch=copy.copied_epoch,
-            last_checksum=copy.last_checksum() if must_compare else None,
-            start_time_ms=None if copy.end_offset else self.settings.mirror_start_time,
-            start_records=None if copy.end_offset else self.settings.mirror_start_records,
-            copied_end=copy.end_offset,
+            mirrored_epoch=mirrored.mirrored_epoch,
+            last_checksum=mirrored.last_checksum() if must_compare else None,
+            start_time_ms=None if mirrored.end_offset else self.settings.mirror_start_time,
+            start_records=None if mirrored.end_offset else self.settings.mirror_start_records,
+            copied_end=mirrored.end_offset,
         )
         reader = self._readers.get(leader.broker_id) or self._start_reader(leader.broker_id, metadata)
-        self._read_from(copy, position, reader)
+        self._read_from(mirrored, position, reader)
 
-    def _read_from(self, copy: CopiedPartition, position: Position, reader: SourceReader) -> None:
-        copy.position, copy.reader, copy.has_compared = position, reader, False
-        self._reading[position] = copy
+    def _read_from(self, mirrored: MirroredPartition, position: Position, reader: SourceReader) -> None:
+        mirrored.position, mirrored.reader, mirrored.has_compared = position, reader, False
+        self._reading[position] = mirrored
         reader.read(position)
 
-    def _stop_reading(self, copy: CopiedPartition) -> None:
-        if copy.position is not None and copy.reader is not None:
-            copy.reader.forget(copy.position)
-            self._reading.pop(copy.position, None)
-        copy.position, copy.reader, copy.has_compared = None, None, False
+    def _stop_reading(self, mirrored: MirroredPartition) -> None:
+        if mirrored.position is not None and mirrored.reader is not None:
+            mirrored.reader.forget(mirrored.position)
+            self._reading.pop(mirrored.position, None)
+        mirrored.position, mirrored.reader, mirrored.has_compared = None, None, False
 
     def _start_reader(self, broker_id: int, metadata: SourceMetadata) -> SourceReader:
         settings = self.settings
@@ -277,116 +281,116 @@ class Link:
         short_pauses.thread_started()
         return self._readers[broker_id]
 
-    def _back_off(self, copy: CopiedPartition, problem: str, *, soon: bool = False) -> None:
+    def _back_off(self, mirrored: MirroredPartition, problem: str, *, soon: bool = False) -> None:
         """Try again later: for ever, but after growing pauses."""
-        self._stop_reading(copy)
-        copy.failures += 1
-        if problem not in (copy.problem, self._logged_problem):
-            logger.info("mirror %s, %s: %s", self.name, copy, problem)
+        self._stop_reading(mirrored)
+        mirrored.failures += 1
+        if problem not in (mirrored.problem, self._logged_problem):
+            logger.info("mirror %s, %s: %s", self.name, mirrored, problem)
             self._logged_problem = problem  # thousands of partitions may have the same
-        copy.problem = problem
+        mirrored.problem = problem
         first_s = FIRST_RETRY_S if soon else self.settings.fetch_backoff_ms / 1000
         longest_s = self.settings.mirror_failed_retry_max_backoff_ms / 1000
-        copy.retry_at_s = time.monotonic() + growing_pause_s(copy.failures, first_s, longest_s)
-        self._attention.need_at(copy, copy.retry_at_s)
+        mirrored.retry_at_s = time.monotonic() + growing_pause_s(mirrored.failures, first_s, longest_s)
+        self._attention.need_at(mirrored, mirrored.retry_at_s)
 
     # --- what the threads deliver: `Appender` calls these methods ---------------------------------------------------
 
-    def reads_from(self, position: Position) -> CopiedPartition | None:
+    def reads_from(self, position: Position) -> MirroredPartition | None:
         return self._reading.get(position)
 
-    def begins_after_gap(self, copy: CopiedPartition, fetched: Fetched) -> bool:
+    def begins_after_gap(self, mirrored: MirroredPartition, fetched: Fetched) -> bool:
         first_offset = fetched.pieces[0][0] if fetched.pieces else fetched.offset
-        start_offset, end_offset = fetched.log_start_offset, copy.end_offset
+        start_offset, end_offset = fetched.log_start_offset, mirrored.end_offset
         if end_offset < start_offset and end_offset:
-            copy.events.append((MirrorEventKind.EXPIRED, end_offset, start_offset))
-        is_beyond = start_offset > end_offset or (copy.is_empty and fetched.offset > end_offset)
+            mirrored.events.append((MirrorEventKind.EXPIRED, end_offset, start_offset))
+        is_beyond = start_offset > end_offset or (mirrored.is_empty and fetched.offset > end_offset)
         if first_offset != end_offset and is_beyond:
-            self._stop_reading(copy)
-            self._begin(copy, self._states.skip_to(copy, first_offset))
+            self._stop_reading(mirrored)
+            self._begin(mirrored, self._states.skip_to(mirrored, first_offset))
             return True
-        if copy.may_miss_tombstones(fetched):
-            copy.events.append((MirrorEventKind.TOMBSTONES, end_offset, fetched.high_watermark))
+        if mirrored.may_miss_tombstones(fetched):
+            mirrored.events.append((MirrorEventKind.TOMBSTONES, end_offset, fetched.high_watermark))
         return False
 
-    def appended(self, copy: CopiedPartition) -> None:
+    def appended(self, mirrored: MirroredPartition) -> None:
         self._logged_problem = ""
-        if copy.copied_epoch + EPOCH_MARGIN > copy.leader_epoch:
-            self._stop_reading(copy)
-            self.tend([copy])
-        elif copy.events or self._states.state_of(copy) is MirrorState.LOG_TRUNCATION:
-            self.tend([copy])
+        if mirrored.mirrored_epoch + EPOCH_MARGIN > mirrored.leader_epoch:
+            self._stop_reading(mirrored)
+            self.tend([mirrored])
+        elif mirrored.events or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION:
+            self.tend([mirrored])
 
-    def failed(self, copy: CopiedPartition, problem: str) -> None:
-        self._back_off(copy, problem)
+    def failed(self, mirrored: MirroredPartition, problem: str) -> None:
+        self._back_off(mirrored, problem)
 
     async def ended(self, reader: SourceReader, delivery: Refused | Compared | Differs | Ended) -> None:
         if isinstance(delivery, Ended):
             await self._reader_ended(reader, delivery)
             return
-        copy = self._reading.get(delivery.position)
-        if copy is None:
+        mirrored = self._reading.get(delivery.position)
+        if mirrored is None:
             return
-        self._stop_reading(copy)
+        self._stop_reading(mirrored)
         if isinstance(delivery, Refused):
-            self._refused(copy, delivery, reader)
+            self._refused(mirrored, delivery, reader)
         elif isinstance(delivery, Compared):
-            self._lost_at_source(copy, copy.cut_offset(delivery.leader_epoch, delivery.end_offset))
+            self._lost_at_source(mirrored, mirrored.cut_offset(delivery.leader_epoch, delivery.end_offset))
         else:
-            self._begin(copy, self._compare_records(copy, delivery, reader))
+            self._begin(mirrored, self._compare_records(mirrored, delivery, reader))
 
-    async def _compare_records(self, copy: CopiedPartition, differs: Differs, reader: SourceReader) -> None:
+    async def _compare_records(self, mirrored: MirroredPartition, differs: Differs, reader: SourceReader) -> None:
         """Go on if the source only has other batches, with the same records."""
-        agree = await in_worker(batches_agree, copy.last_batch(), differs.records, copy.end_offset)
+        agree = await in_worker(batches_agree, mirrored.last_batch(), differs.records, mirrored.end_offset)
         # Compaction on either side can have removed the records that both had.
-        if not (agree or (agree is None and (copy.is_empty or copy.partition.log.config.compact))):
-            await self._states.differs(copy)
-        elif reader in self._readers.values() and self._states.state_of(copy) in READ_STATES:
-            self._read_from(copy, replace(differs.position, is_compared=True, may_overlap=True), reader)
+        if not (agree or (agree is None and (mirrored.is_empty or mirrored.partition.log.config.compact))):
+            await self._states.differs(mirrored)
+        elif reader in self._readers.values() and self._states.state_of(mirrored) in READ_STATES:
+            self._read_from(mirrored, replace(differs.position, is_compared=True, may_overlap=True), reader)
 
-    def _lost_at_source(self, copy: CopiedPartition, offset: int) -> None:
+    def _lost_at_source(self, mirrored: MirroredPartition, offset: int) -> None:
         accepts_loss = self.settings.mirror_unclean_leader_election_enable == "true"
-        self._begin(copy, self._states.lost_at_source(copy, offset, accepts_loss=accepts_loss))
+        self._begin(mirrored, self._states.lost_at_source(mirrored, offset, accepts_loss=accepts_loss))
 
-    def _refused(self, copy: CopiedPartition, refused: Refused, reader: SourceReader) -> None:
+    def _refused(self, mirrored: MirroredPartition, refused: Refused, reader: SourceReader) -> None:
         position = refused.position
-        if refused.start_offset > copy.end_offset:
+        if refused.start_offset > mirrored.end_offset:
             # Read what the source still has. Its first batch can begin before its log start.
-            self._read_from(copy, replace(position, offset=refused.start_offset, is_compared=True), reader)
+            self._read_from(mirrored, replace(position, offset=refused.start_offset, is_compared=True), reader)
         elif refused.code is ErrorCode.OFFSET_OUT_OF_RANGE and refused.end_offset >= 0:
-            self._lost_at_source(copy, refused.end_offset)
+            self._lost_at_source(mirrored, refused.end_offset)
         elif refused.code in MOVED:
             if refused.code in (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.UNKNOWN_LEADER_EPOCH):
-                copy.refused_epoch = position.leader_epoch
-            self._back_off(copy, f"the partition moved at the source ({refused.code.name})", soon=True)
+                mirrored.refused_epoch = position.leader_epoch
+            self._back_off(mirrored, f"the partition moved at the source ({refused.code.name})", soon=True)
         elif refused.code in (ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD):
-            self._back_off(copy, f"the source sends a damaged batch at offset {position.offset}")
+            self._back_off(mirrored, f"the source sends a damaged batch at offset {position.offset}")
         else:
-            self._back_off(copy, f"the source refuses to send records: {refused.code.name}")
+            self._back_off(mirrored, f"the source refuses to send records: {refused.code.name}")
 
     async def _reader_ended(self, reader: SourceReader, ended: Ended) -> None:
         for broker_id in [broker_id for broker_id, each in self._readers.items() if each is reader]:
             del self._readers[broker_id]
             short_pauses.thread_ended()
-        async for copy in in_steps([copy for copy in self._reading.values() if copy.reader is reader]):
-            if copy.reader is reader:
-                self._back_off(copy, ended.problem, soon=True)
+        async for mirrored in in_steps([mirrored for mirrored in self._reading.values() if mirrored.reader is reader]):
+            if mirrored.reader is reader:
+                self._back_off(mirrored, ended.problem, soon=True)
 
     # --- work for one partition -------------------------------------------------------------------------------------
 
-    def _begin(self, copy: CopiedPartition, work: Coroutine[Any, Any, None]) -> None:
+    def _begin(self, mirrored: MirroredPartition, work: Coroutine[Any, Any, None]) -> None:
         """One piece of work runs for a partition at a time. When it ends, the copy is examined again."""
-        if copy.task is not None:
+        if mirrored.task is not None:
             work.close()
             return
-        copy.task = self._loop.create_task(self._run(copy, work), name=f"mirror-{self.name}-{copy}")
+        mirrored.task = self._loop.create_task(self._run(mirrored, work), name=f"mirror-{self.name}-{mirrored}")
 
-    async def _run(self, copy: CopiedPartition, work: Coroutine[Any, Any, None]) -> None:
+    async def _run(self, mirrored: MirroredPartition, work: Coroutine[Any, Any, None]) -> None:
         try:
             await work
-            copy.retry_at_s = 0.0
+            mirrored.retry_at_s = 0.0
         except (KafkaError, StorageError) as error:
-            self._back_off(copy, str(error))
+            self._back_off(mirrored, str(error))
         finally:
-            copy.task = None
-            self.tend([copy])
+            mirrored.task = None
+            self.tend([mirrored])

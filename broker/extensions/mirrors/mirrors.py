@@ -14,8 +14,8 @@ from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import ConfigError
 from millstream.broker.controller.mirrors import Change, Refusals, unknown_mirror
 from millstream.broker.event_loop.slices import Steps, finish
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
 from millstream.broker.extensions.mirrors.link import Link
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
@@ -148,7 +148,7 @@ class Mirrors:
             if other is not link or leader_epoch is None:
                 other.drop(key)
         if link is not None and leader_epoch is not None:
-            link.lead(CopiedPartition(partition, leader_epoch, self.services.partitions))
+            link.lead(MirroredPartition(partition, leader_epoch, self.services.partitions))
 
     def _lead_or_drop(self, partition: Partition) -> None:
         self._leadership_changed(partition, partition.leader_epoch if partition.is_leader else None)
@@ -167,31 +167,33 @@ class Mirrors:
         table = self.services.partitions
         for topic in [image.topics_by_id[topic_id] for topic_id in topics if topic_id in image.topics_by_id]:
             for partition in list(table.of_topic(topic.name).values()):
-                self._copy_changed(partition)
+                self._partition_changed(partition)
                 yield
         for topic_id, index in partitions:
             changed = table.find_by_id(topic_id, index)
             if changed is not None:
-                self._copy_changed(changed)
+                self._partition_changed(changed)
                 yield
         self._partitions_changed.set()
         # The reports of ten thousand partitions change nothing about this.
         if delta.changed_mirrors or delta.changed_broker_ids or topics:
             yield from self._choose_runners(image)
 
-    def _copy_changed(self, partition: Partition) -> None:
+    def _partition_changed(self, partition: Partition) -> None:
         link = self.links.get(partition.mirror)
-        copy = None if link is None else link.copies.get((partition.topic_id, partition.index))
-        if link is None or (copy is not None) != partition.is_leader:
+        mirrored = None if link is None else link.mirrored_partitions.get((partition.topic_id, partition.index))
+        if link is None or (mirrored is not None) != partition.is_leader:
             self._lead_or_drop(partition)
-        elif copy is not None:
-            link.tend([copy])
+        elif mirrored is not None:
+            link.tend([mirrored])
 
     def _choose_runners(self, image: MetadataImage) -> Steps[None]:
         leaders: dict[str, set[int]] = {name: set() for name in self.links}
-        for copy in image.mirror_topics.values():
-            if copy.mirror in leaders and copy.topic_id in image.topics_by_id:
-                leaders[copy.mirror].update(each.leader for each in image.topics_by_id[copy.topic_id].partitions)
+        for mirrored in image.mirror_topics.values():
+            if mirrored.mirror in leaders and mirrored.topic_id in image.topics_by_id:
+                leaders[mirrored.mirror].update(
+                    each.leader for each in image.topics_by_id[mirrored.topic_id].partitions
+                )
                 yield
         if self._is_stopped:
             return

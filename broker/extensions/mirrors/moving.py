@@ -264,10 +264,10 @@ async def _copy_new_topics(
         raise without_source(name, error) from None
     image = mirrors.services.metadata.image
     new = new_topics(name, wanted_topics(link.settings, metadata), image)
-    new = {copy: topic for copy, topic in new.items() if matches(copy)}
+    new = {target: topic for target, topic in new.items() if matches(target)}
     if dry_run:
         own = await find_own(image, metadata.cluster_id, new, link.source.ask)
-        return [f"The source also has {copy}, which is not copied yet." for copy in sorted(new.keys() - own)]
+        return [f"The source also has {target}, which is not copied yet." for target in sorted(new.keys() - own)]
     skipped = await copy_new_topics(link, metadata, new, image, mirrors.change)
     skipped += [each for each in hidden_topics(link.settings, metadata) if matches(each.name)]
     return list(map(_sentence, skipped))
@@ -281,14 +281,14 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
     if command.with_topics:
         outcome.messages = await _copy_new_topics(mirrors, command.name, lambda name: True)
         status = await describe_one(mirrors, command.name)
-        copies = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
+        following = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
         # No refusals: as long as producers write to the source, some records are always missing.
-        missing = (await find_missing(mirrors.link(command.name), copies)).refusals if copies else []
+        missing = (await find_missing(mirrors.link(command.name), following)).refusals if following else []
         outcome.messages += missing[:NAMED_MAX]
         if len(missing) > NAMED_MAX:
             outcome.messages.append(f"{len(missing) - NAMED_MAX} more partitions are not complete")
         outcome.messages += known_losses(status.topics)
-        outcome.differences = await _spot_check(mirrors, command.name, copies, outcome)
+        outcome.differences = await _spot_check(mirrors, command.name, following, outcome)
         outcome.late, doubts = await _checks(mirrors, command.name).late_records(lambda name: True)
         outcome.messages += map(_doubt, doubts)
     outcome.messages += map(_sentence, await _copy_the_rest(mirrors, command.name))

@@ -11,15 +11,15 @@ from contextlib import suppress
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import TABLE_TOPIC, copied_topics
+from millstream.broker.client.mirrors import TABLE_TOPIC, mirrored_topics
 from millstream.broker.config import ConfigError
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.metadata import MetadataImage, is_internal
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
-Copies = dict[str, str] | None
-Ask = Callable[[Callable[[Client], Copies]], Awaitable[Copies]]
+SourceNames = dict[str, str] | None
+Ask = Callable[[Callable[[Client], SourceNames]], Awaitable[SourceNames]]
 FROM_HERE = "it is a copy of a topic of this cluster"
 
 
@@ -29,17 +29,17 @@ async def find_own(
     """Which of these topics came from here. All names are those of the copies. `ask` sends questions to the source."""
     if not topics:
         return frozenset()
-    copies, sent = None, sent_to(image, source_cluster_id)
+    source_names, sent = None, sent_to(image, source_cluster_id)
     with suppress(ClientError, KafkaError):  # the ids are enough then, but exclude some other topics, too
-        copies = await ask(copied_topics)
+        source_names = await ask(mirrored_topics)
     found = set()
-    for copy, topic in topics.items():
+    for target, topic in topics.items():
         name = topic.name or ""
         # A copy has the id of its source. So this also finds topics that came back through other clusters.
         known = image.topics_by_id.get(topic.topic_id)
-        came_back = known is not None and known.name != copy and (copies is None or name in copies)
-        if came_back or name in sent or (copies is not None and copies.get(name) == image.cluster_id):
-            found.add(copy)
+        came_back = known is not None and known.name != target and (source_names is None or name in source_names)
+        if came_back or name in sent or (source_names is not None and source_names.get(name) == image.cluster_id):
+            found.add(target)
     return frozenset(found)
 
 
@@ -53,5 +53,5 @@ def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
             settings = parse_settings(mirror.settings)
             topics = [topic for topic in image.topics_by_name if not is_internal(topic)]
             found.add(TABLE_TOPIC.format(mirror.name))
-            found |= {settings.copy_name(topic) for topic in topics if settings.copies_topic(topic)}
+            found |= {settings.target_name(topic) for topic in topics if settings.includes_topic(topic)}
     return found

@@ -8,7 +8,7 @@ run the mirror for a moment, the transactional id fences the former one.
 
 | module | contents |
 |---|---|
-| `outgoing_copy.py` | one connection: which partitions it copies, and when it refreshes the rest |
+| `outgoing_session.py` | one connection: which partitions it copies, and when it refreshes the rest |
 | `outgoing_rounds.py` | the transactions with records |
 | `outgoing_topics.py` | topics at the target, their settings, and where a copy begins |
 | `outgoing_groups.py` | settings and translated offsets of groups, on a second thread |
@@ -31,10 +31,10 @@ from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionSta
 from millstream.broker.client.offsets import LATEST, list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.event_loop.background import growing_pause_s
-from millstream.broker.extensions.mirrors.outgoing_copy import OutgoingCopy
 from millstream.broker.extensions.mirrors.outgoing_groups import GroupRefresher, copy_all_but_topics
 from millstream.broker.extensions.mirrors.outgoing_offsets import read_current_table
 from millstream.broker.extensions.mirrors.outgoing_rounds import Lasting, NeedsLongerTransactions, SentPartition
+from millstream.broker.extensions.mirrors.outgoing_session import OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing_topics import copy_topic_settings, sent_topics
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.extensions.mirrors.sync_schemas import send_schemas
@@ -66,7 +66,7 @@ class Outgoing:
         self._left_out: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
         self._lasting = Lasting()
-        self._copy: OutgoingCopy | None = None
+        self._session: OutgoingSession | None = None
         # The partitions of the last connection that had some.
         self._former: dict[TopicPartition, SentPartition] = {}
         self._clients: list[Client] = []
@@ -84,8 +84,8 @@ class Outgoing:
 
     def status(self) -> MirrorStatus:
         """What is copied, and what is not. A partition that could not begin is listed, too."""
-        copy = self._copy  # the thread can replace it at any time
-        partitions = self._former if copy is None or not copy.has_begun else dict(copy.partitions)
+        session = self._session  # the thread can replace it at any time
+        partitions = self._former if session is None or not session.has_begun else dict(session.partitions)
         problem = self._problem or self._lasting_error()
         stalled_s = self._settings.stalled_s(problem)
         found = {one: self._partition_status(one, sent, problem) for one, sent in partitions.items()}
@@ -147,7 +147,7 @@ class Outgoing:
         run_on_any_core()
         failures = 0
         while not self._is_stopped.is_set():
-            self._copy = None
+            self._session = None
             try:
                 self._copy_until_error()
             except (BatchRefused, NeedsLongerTransactions):
@@ -157,16 +157,16 @@ class Outgoing:
             except Exception:
                 logger.exception("the mirror %s has failed", self._mirror.name)
                 self._failed("an internal error, see the log of the node")
-            failures = 0 if self._copy is not None and self._copy.has_copied else failures + 1
-            if self._copy is not None and self._copy.partitions:
-                self._former = self._copy.partitions
+            failures = 0 if self._session is not None and self._session.has_copied else failures + 1
+            if self._session is not None and self._session.partitions:
+                self._former = self._session.partitions
             longest_s = self._settings.mirror_failed_retry_max_backoff_ms / 1000
             self._is_stopped.wait(growing_pause_s(failures + 1, FIRST_RETRY_S, longest_s))
 
     def _copy_until_error(self) -> None:
         own, target = own_client(self._services, CLIENT_ID), Client(self._settings.bootstrap)
         self._clients = [own, target]
-        self._copy = OutgoingCopy(
+        self._session = OutgoingSession(
             self._mirror.name,
             self._settings,
             own=own,
@@ -177,14 +177,14 @@ class Outgoing:
             former=self._former,
         )
         try:
-            self._copy.run(self._refreshed, self._groups.offer)
+            self._session.run(self._refreshed, self._groups.offer)
         finally:
             own.close()
             target.close()
 
     def _refreshed(self, skipped: list[Skipped]) -> None:
-        assert self._copy is not None
-        self._skipped, self._left_out = skipped, self._copy.left_out
+        assert self._session is not None
+        self._skipped, self._left_out = skipped, self._session.left_out
         self._problem, self._refreshed_ms = "", self._services.clock.now_ms()
 
     def _failed(self, why: str) -> None:

@@ -84,7 +84,7 @@ class GroupRefresher:
                 self._clients = own, target
                 if table is None:
                     table = read_current_table(target, self._name, services.metadata.image)
-                    table = {one: offsets for one, offsets in table.items() if settings.copies_topic(one[0])}
+                    table = {one: offsets for one, offsets in table.items() if settings.includes_topic(one[0])}
                 copy_all_but_topics(settings, table, skip, own, target)
         except (ClientError, KafkaError, ProtocolError, OSError) as error:
             skip("groups", "all", str(error))
@@ -118,7 +118,7 @@ class Translator:
         translated, is_exact = before.target + before.records, False
         here, there = (
             Log(self._own, partition),
-            Log(self._target, (self._settings.copy_name(partition[0]), partition[1])),
+            Log(self._target, (self._settings.target_name(partition[0]), partition[1])),
         )
         try:
             translated, is_exact = _follow(

@@ -49,7 +49,7 @@ class Run(NamedTuple):
 
 
 @dataclass(slots=True)
-class CopiedBatch:
+class OutgoingBatch:
     """One batch for the target. `sources` has the offset and number of records that follow each other in the source.
 
     Either `block` has the records as they were stored, or `records` has them decoded. Until these are encoded,
@@ -118,7 +118,7 @@ class CopiedBatch:
 class CommittedBatches:
     """What was read of a partition, up to `next_offset`. `leader_epoch` is that of the last batch, -1 without one."""
 
-    batches: list[CopiedBatch]
+    batches: list[OutgoingBatch]
     next_offset: int
     leader_epoch: int = -1
 
@@ -129,7 +129,7 @@ def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BA
     The last batch of the answer may be incomplete: it is read again."""
     aborted = AbortedRecords(data.aborted_transactions or ())
     buffer: Buffer = data.records or b""
-    batches: list[CopiedBatch] = []
+    batches: list[OutgoingBatch] = []
     result = CommittedBatches(batches, start)
     for position, end in complete_batches(buffer):
         if is_legacy(buffer, position):
@@ -146,9 +146,9 @@ def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BA
     return result
 
 
-def batches_of(records: list[Record], batch_bytes_max: int) -> list[CopiedBatch]:
+def batches_of(records: list[Record], batch_bytes_max: int) -> list[OutgoingBatch]:
     """Divide records into batches. A record above the limit is compressed, as it must have been to get into its log."""
-    batches: list[CopiedBatch] = []
+    batches: list[OutgoingBatch] = []
     _join(batches, records, None, batch_bytes_max)
     for batch in batches:
         if batch.size_bytes > batch_bytes_max:
@@ -156,7 +156,7 @@ def batches_of(records: list[Record], batch_bytes_max: int) -> list[CopiedBatch]
     return batches
 
 
-def _add(batches: list[CopiedBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int) -> None:
+def _add(batches: list[OutgoingBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int) -> None:
     is_complete = header.record_count == header.last_offset_delta + 1 and header.base_offset >= start
     # With the time of the log, or a delete horizon, the timestamps are not those that the records have.
     has_timestamps = not header.is_log_append_time and not header.has_delete_horizon
@@ -178,8 +178,8 @@ def _size_of(record: Record) -> int:
     return size_bytes
 
 
-def _whole(header: BatchHeader, block: Buffer) -> CopiedBatch:
-    return CopiedBatch(
+def _whole(header: BatchHeader, block: Buffer) -> OutgoingBatch:
+    return OutgoingBatch(
         header.compression,
         header,
         block,
@@ -190,7 +190,7 @@ def _whole(header: BatchHeader, block: Buffer) -> CopiedBatch:
     )
 
 
-def _join(batches: list[CopiedBatch], records: list[Record], header: BatchHeader | None, bytes_max: int) -> None:
+def _join(batches: list[OutgoingBatch], records: list[Record], header: BatchHeader | None, bytes_max: int) -> None:
     """Add records to the last of `batches`, or to new ones.
 
     `header` is that of the batch that has the records, if there is one."""
@@ -201,7 +201,7 @@ def _join(batches: list[CopiedBatch], records: list[Record], header: BatchHeader
     for record in records:
         size_bytes = _size_of(record)
         if last is None or last.size_bytes + size_bytes > bytes_max:
-            last = CopiedBatch(compression)
+            last = OutgoingBatch(compression)
             batches.append(last)
         last.add(record, size_bytes)
         last.leader_epoch, last.checksum = origin

@@ -40,7 +40,7 @@ from millstream.broker.extensions.mirrors.outgoing_offsets import Entry, Partiti
 from millstream.broker.extensions.mirrors.outgoing_records import (
     BATCH_BYTES_MAX,
     CommittedBatches,
-    CopiedBatch,
+    OutgoingBatch,
     Run,
     committed_batches,
 )
@@ -92,7 +92,7 @@ class SentPartition:
     complete_s: float | None = None
     advanced_s: float = field(default_factory=time.monotonic)
 
-    def entries_for(self, runs: Sequence[Run], last: CopiedBatch) -> list[Entry]:
+    def entries_for(self, runs: Sequence[Run], last: OutgoingBatch) -> list[Entry]:
         """Add what was written to `offsets`. Returns what the table must get."""
         lost, self.lost = self.lost, 0
         return self.offsets.add(joined(runs), lost, leader_epoch=last.leader_epoch, checksum=last.checksum)
@@ -271,8 +271,8 @@ class Rounds:
     # --- writing ----------------------------------------------------------------------------------------------------
 
     def _write_round(
-        self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, list[CopiedBatch]]
-    ) -> dict[TopicPartition, list[CopiedBatch]]:
+        self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, list[OutgoingBatch]]
+    ) -> dict[TopicPartition, list[OutgoingBatch]]:
         """One transaction. Returns the batches that were written: the first ones of each partition."""
         if not batches:
             return {}
@@ -280,7 +280,7 @@ class Rounds:
         # First, so that no records are written only to be aborted.
         _require_table(self._producer.add({self._table_partition}))
         began_s = time.monotonic()
-        written: dict[TopicPartition, list[CopiedBatch]] = {}
+        written: dict[TopicPartition, list[OutgoingBatch]] = {}
         runs: dict[TopicPartition, list[Run]] = {}
         going, size_bytes, number = list(batches), 0, 0
         try:
@@ -310,10 +310,10 @@ class Rounds:
         self._portion.took(size_bytes, time.monotonic() - began_s)
         return written
 
-    def _is_large(self, batch: CopiedBatch) -> bool:
+    def _is_large(self, batch: OutgoingBatch) -> bool:
         return batch.size_bytes > self._portion.size_bytes and batch.count == 1
 
-    def _large(self, batches: Mapping[TopicPartition, list[CopiedBatch]]) -> dict[TopicPartition, int]:
+    def _large(self, batches: Mapping[TopicPartition, list[OutgoingBatch]]) -> dict[TopicPartition, int]:
         """The sizes of the records above the size of a round. They are only written at the beginning of one."""
         return {one: found[0].size_bytes for one, found in batches.items() if self._is_large(found[0])}
 
@@ -327,14 +327,14 @@ class Rounds:
             raise NeedsLongerTransactions
         return min(extra_s, self._producer.timeout_ms / 1000)
 
-    def _put_back(self, batches: Mapping[TopicPartition, list[CopiedBatch]], error: Exception, took_s: float) -> None:
+    def _put_back(self, batches: Mapping[TopicPartition, list[OutgoingBatch]], error: Exception, took_s: float) -> None:
         """After a failed round, postpone the partitions with large records, or else those without an answer.
 
         They must not spoil each further round."""
         whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
         if not whys and isinstance(error, WriteTimedOut):
             silent = set(error.partitions)
-            whys = {one: str(error) for one in batches if (self._settings.copy_name(one[0]), one[1]) in silent}
+            whys = {one: str(error) for one in batches if (self._settings.target_name(one[0]), one[1]) in silent}
         for one, why in whys.items():
             if one not in self._refusals or self._refusals[one].retry_at_s <= time.monotonic():
                 self._refuse(one, KafkaError(ErrorCode.REQUEST_TIMED_OUT, why), aborted_after_s=took_s)
@@ -342,11 +342,11 @@ class Rounds:
     def _write(
         self,
         partitions: Mapping[TopicPartition, SentPartition],
-        batches: Mapping[TopicPartition, CopiedBatch],
+        batches: Mapping[TopicPartition, OutgoingBatch],
         extra_wait_s: float,
     ) -> dict[TopicPartition, int]:
         """Returns the offsets at the target of the batches that it has accepted."""
-        here = {(self._settings.copy_name(topic), index): (topic, index) for topic, index in batches}
+        here = {(self._settings.target_name(topic), index): (topic, index) for topic, index in batches}
         began_s = time.monotonic()
         try:
             written = self._producer.write(
@@ -380,7 +380,7 @@ class Rounds:
         )
 
     def _advance(
-        self, one: TopicPartition, sent: SentPartition, read: CommittedBatches, written: Sequence[CopiedBatch]
+        self, one: TopicPartition, sent: SentPartition, read: CommittedBatches, written: Sequence[OutgoingBatch]
     ) -> None:
         position = sent.position
         if len(written) == len(read.batches) and read.next_offset > position:

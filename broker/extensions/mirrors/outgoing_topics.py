@@ -50,8 +50,8 @@ def sent_topics(settings: MirrorSettings, image: MetadataImage) -> list[TopicIma
     return [
         topic
         for name, topic in image.topics_by_name.items()
-        if not is_internal(name) and settings.copies_topic(name)
-        if (copy := image.mirror_topics.get(topic.topic_id)) is None or copy.state == MirrorState.STOPPED
+        if not is_internal(name) and settings.includes_topic(name)
+        if (mirrored := image.mirror_topics.get(topic.topic_id)) is None or mirrored.state == MirrorState.STOPPED
     ]
 
 
@@ -128,7 +128,7 @@ def copy_topic_settings(
         return {}
     refused: dict[str, KafkaError] = {}
     remarks, limits = Remarks(), {}
-    for name, there in describe_topics_configs(target, list(map(settings.copy_name, here)), refused=refused).items():
+    for name, there in describe_topics_configs(target, list(map(settings.target_name, here)), refused=refused).items():
         sides = here[settings.source_name(name)], there
         why_kept = partial(_why_kept, *sides)
         copied, reasons = copy_settings(target, ResourceType.TOPIC, name, sides, settings.excludes_setting, why_kept)

@@ -13,12 +13,12 @@ from zlib import crc32
 
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import LATE, Skipped
-from millstream.broker.controller.mirrors import TOPICS_MAX, CopyTopics, SetTopicState, SourceTopic
+from millstream.broker.controller.mirrors import TOPICS_MAX, AddMirroredTopics, SetTopicState, SourceTopic
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.mirrors.checks import sync_late_records
-from millstream.broker.extensions.mirrors.copy_states import CREATED_AGAIN, DELETED, Report
 from millstream.broker.extensions.mirrors.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.origins import FROM_HERE, find_own
+from millstream.broker.extensions.mirrors.partition_states import CREATED_AGAIN, DELETED, Report
 from millstream.broker.extensions.mirrors.remarks import name_first
 from millstream.broker.extensions.mirrors.resuming import resume_failed
 from millstream.broker.extensions.mirrors.run import MirrorRun, is_another
@@ -100,7 +100,7 @@ class Refresher:
         try:
             require_same_cluster(link.mirror, metadata)
         except ClientError as error:
-            await self._fail(self._copies(image), str(error))
+            await self._fail(self._following(image), str(error))
             raise
         wanted = wanted_topics(link.settings, metadata)
         skipped = await copy_new_topics(link, metadata, new_topics(link.name, wanted, image), image, self._report)
@@ -119,7 +119,7 @@ class Refresher:
         self.skipped, self.problem = run.skipped, ""
         self.refreshed_ms = self._services.clock.now_ms()
 
-    def _copies(self, image: MetadataImage, *, reason: str = "") -> dict[str, MirrorTopic]:
+    def _following(self, image: MetadataImage, *, reason: str = "") -> dict[str, MirrorTopic]:
         """The copies that still follow the source, by name. Or those that have failed for this reason."""
         states = (MirrorState.FAILED,) if reason else (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION)
         return {
@@ -133,15 +133,15 @@ class Refresher:
 
         Their copies are never deleted."""
         image = self._services.metadata.image
-        copies = self._copies(image)
+        following = self._following(image)
         absent = frozenset(
-            name for name in copies if name not in metadata.topics and metadata.hidden.get(name, ABSENT[0]) in ABSENT
+            name for name in following if name not in metadata.topics and metadata.hidden.get(name, ABSENT[0]) in ABSENT
         )
-        await self._fail({name: copies[name] for name in absent & self._absent}, DELETED)
+        await self._fail({name: following[name] for name in absent & self._absent}, DELETED)
         self._absent = absent
         replaced = {
             name: topic
-            for name, topic in (copies | self._copies(image, reason=DELETED)).items()
+            for name, topic in (following | self._following(image, reason=DELETED)).items()
             if name in metadata.topics and is_another(topic, metadata.topics[name])
         }
         await self._fail(replaced, CREATED_AGAIN)
@@ -166,7 +166,7 @@ def wanted_topics(settings: MirrorSettings, metadata: SourceMetadata) -> dict[st
     return {
         name: topic
         for name, topic in metadata.topics.items()
-        if not topic.is_internal and settings.copies_topic(topic.name or "")
+        if not topic.is_internal and settings.includes_topic(topic.name or "")
     }
 
 
@@ -195,7 +195,7 @@ def hidden_topics(settings: MirrorSettings, metadata: SourceMetadata) -> list[Sk
     return [
         Skipped("topic", name, f"the source does not show it ({code.name})")
         for name, code in metadata.hidden.items()
-        if settings.copies_topic(settings.source_name(name))
+        if settings.includes_topic(settings.source_name(name))
     ]
 
 
@@ -218,5 +218,5 @@ async def copy_topics(
             partitions = sorted(topic.partitions, key=lambda partition: partition.partition_index)
             missing.append(SourceTopic(name, topic.topic_id, [partition.leader_epoch for partition in partitions]))
     for start in range(0, len(missing), TOPICS_MAX):
-        refusals |= await report(CopyTopics(mirror, missing[start : start + TOPICS_MAX], existing))
+        refusals |= await report(AddMirroredTopics(mirror, missing[start : start + TOPICS_MAX], existing))
     return refusals

@@ -20,7 +20,7 @@ from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
 from millstream.broker.extensions.mirrors.compacted_history import Side, have_same_history
-from millstream.broker.extensions.mirrors.copy_states import DELETED, Report
+from millstream.broker.extensions.mirrors.partition_states import DELETED, Report
 from millstream.broker.extensions.mirrors.remarks import name_first
 from millstream.broker.extensions.mirrors.run import MirrorRun, is_another
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
@@ -65,18 +65,18 @@ def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
 
     Asking for the offsets of others would take until a timeout, and fail for all."""
     image, found = run.image, []
-    for copy in image.mirror_topics.values():
-        topic = image.topics_by_id.get(copy.topic_id)
-        if topic is None or copy.mirror != run.mirror.name:
+    for mirrored in image.mirror_topics.values():
+        topic = image.topics_by_id.get(mirrored.topic_id)
+        if topic is None or mirrored.mirror != run.mirror.name:
             continue
         source = run.source_topics.get(topic.name)
-        if source is not None and not is_another(copy, source):
+        if source is not None and not is_another(mirrored, source):
             led_there = {each.partition_index for each in source.partitions if each.leader_id >= 0}
             led_here = [each.partition for each in topic.partitions if each.leader != NO_LEADER]
             found += [
                 (topic.name, index)
                 for index in led_here
-                if index in led_there and copy.state_of(index) is MirrorState.FAILED
+                if index in led_there and mirrored.state_of(index) is MirrorState.FAILED
             ]
     return found
 
@@ -87,8 +87,8 @@ def _absent_before(run: MirrorRun) -> frozenset[str]:
         name
         for name, found in run.source_topics.items()
         if name in run.image.topics_by_name and any(found.topic_id)
-        for copy in [run.image.mirror_topics.get(run.image.topics_by_name[name].topic_id)]
-        if copy is not None and copy.reason == DELETED and copy.source_topic_id == found.topic_id
+        for mirrored in [run.image.mirror_topics.get(run.image.topics_by_name[name].topic_id)]
+        if mirrored is not None and mirrored.reason == DELETED and mirrored.source_topic_id == found.topic_id
     )
 
 

@@ -47,6 +47,6 @@ class MirrorRun:
         self.skipped.append(Skipped(kind, name, why))
 
 
-def is_another(copy: MirrorTopic, found: MetadataResponseTopic) -> bool:
+def is_another(mirrored: MirrorTopic, found: MetadataResponseTopic) -> bool:
     """Whether the source has another topic with this name than the one that was copied."""
-    return any(copy.source_topic_id) and any(found.topic_id) and found.topic_id != copy.source_topic_id
+    return any(mirrored.source_topic_id) and any(found.topic_id) and found.topic_id != mirrored.source_topic_id

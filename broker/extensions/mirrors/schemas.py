@@ -148,16 +148,16 @@ def copy_schemas(
         _copy_config(source, target, originals.get(subject, subject), skip, there=subject)
 
 
-def topic_subjects(settings: MirrorSettings, has_copy: Callable[[str], bool]) -> SubjectName:
+def topic_subjects(settings: MirrorSettings, is_mirrored: Callable[[str], bool]) -> SubjectName:
     """Serializers name a subject after its topic. So it also gets the name that follows from that of the copy.
 
-    `has_copy`: whether the mirror really copies a topic. Copies in both directions would otherwise get more and more
+    `is_mirrored`: whether the mirror really copies a topic. Copies in both directions would otherwise get more and more
     names."""
 
     def second_name(subject: str) -> str | None:
         topic, _, part = subject.rpartition("-")
-        is_of_copy = part in ("key", "value") and not _context(subject) and has_copy(topic)
-        return settings.copy_name(subject) if is_of_copy and settings.mirror_topic_prefix else None
+        is_of_mirrored_topic = part in ("key", "value") and not _context(subject) and is_mirrored(topic)
+        return settings.target_name(subject) if is_of_mirrored_topic and settings.mirror_topic_prefix else None
 
     return second_name
 
@@ -182,16 +182,16 @@ def copy_configs(
     subjects: list[str] = source.ask("GET", f"/subjects?subjectPrefix={EVERY_CONTEXT}") or []
     if subjects_max is not None and len(subjects) > subjects_max:
         subjects = random.sample(subjects, subjects_max)
-    copies = {scope for scope in set(map(_context, subjects)) if _mode(target, scope) == "IMPORT"}
+    importing = {scope for scope in set(map(_context, subjects)) if _mode(target, scope) == "IMPORT"}
     for subject in sorted(subjects):
-        if _context(subject) in copies:
+        if _context(subject) in importing:
             _copy_config(source, target, subject, skip)
     for second, subject in _second_names(subjects, also_as).items():
-        if "" in copies:
+        if "" in importing:
             _copy_config(source, target, subject, skip, there=second)
 
 
-def is_copy(registry: Registry) -> bool:
+def is_importing(registry: Registry) -> bool:
     """Whether it gets its schemas from another one."""
     return _mode(registry, "") == "IMPORT"
 

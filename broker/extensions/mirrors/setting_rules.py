@@ -34,21 +34,21 @@ class Difference(NamedTuple):
 
     setting: str
     source: str | None
-    copy: str | None
+    target: str | None
 
     @property
     def text(self) -> str:
-        source, copy = ("unknown" if value is None else value or "empty" for value in (self.source, self.copy))
-        return f"it is {source} at the source, and {copy} at the copy"
+        source, target = ("unknown" if value is None else value or "empty" for value in (self.source, self.target))
+        return f"it is {source} at the source, and {target} at the copy"
 
 
-def differences(source: Configs, copy: Configs) -> list[Difference]:
+def differences(source: Configs, target: Configs) -> list[Difference]:
     """A setting that only one side knows counts if it was changed from its default there."""
     found = []
-    for name in sorted((source.keys() | copy.keys()) - {FORMAT}):
-        ours, theirs = (side[name].value if name in side else None for side in (source, copy))
+    for name in sorted((source.keys() | target.keys()) - {FORMAT}):
+        ours, theirs = (side[name].value if name in side else None for side in (source, target))
         if ours is None or theirs is None:
-            only = source.get(name) if theirs is None else copy[name]
+            only = source.get(name) if theirs is None else target[name]
             if only is not None and only.value is not None and only.config_source != ConfigSource.DEFAULT:
                 found.append(Difference(name, ours, theirs))
         elif _meaning(ours) != _meaning(theirs):
@@ -75,12 +75,12 @@ def is_own(configs: Configs, setting: str) -> bool:
 
 def deletes_more(difference: Difference) -> bool:
     """Whether the copy could lose records if it got the value of the source."""
-    setting, source, copy = difference
-    if source is None or copy is None:
+    setting, source, target = difference
+    if source is None or target is None:
         return False
     if setting == POLICY:
-        return any(policy in source and policy not in copy for policy in ("compact", "delete"))
-    return setting in KEEPING and _limit(source) < _limit(copy)
+        return any(policy in source and policy not in target for policy in ("compact", "delete"))
+    return setting in KEEPING and _limit(source) < _limit(target)
 
 
 def _limit(text: str) -> float:
@@ -88,27 +88,27 @@ def _limit(text: str) -> float:
 
 
 def plan(
-    source: Configs, copy: Configs, is_excluded: Callable[[str], bool], why_kept: Callable[[Difference], str]
+    source: Configs, target: Configs, is_excluded: Callable[[str], bool], why_kept: Callable[[Difference], str]
 ) -> tuple[dict[str, str], dict[str, str]]:
     """The values that the copy must get, and why the other differences stay, both by setting.
 
     `why_kept` says why the copy keeps its value. It returns nothing if it does not."""
-    found = {each.setting: each for each in differences(source, copy)}
+    found = {each.setting: each for each in differences(source, target)}
     # These have the same value now, and keep it when the default of the copy's brokers changes.
     changes = {
         name: config.value
         for name, config in source.items()
-        if config.value is not None and is_own(source, name) and name in copy and not is_own(copy, name)
+        if config.value is not None and is_own(source, name) and name in target and not is_own(target, name)
         if name not in found and name != FORMAT and not is_excluded(name)
     }
     reasons = {}
     for name, difference in found.items():
         if is_excluded(name):
             reasons[name] = f"{difference.text}. {EXCLUDED}"
-        elif difference.copy is None:
+        elif difference.target is None:
             reasons[name] = "the cluster of the copy does not have it"
         elif difference.source is None:
-            reasons[name] = f"it is {difference.copy} at the copy, and the source does not have it"
+            reasons[name] = f"it is {difference.target} at the copy, and the source does not have it"
         elif why := why_kept(difference):
             reasons[name] = f"{difference.text}. {why}"
         else:

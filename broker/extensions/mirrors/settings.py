@@ -129,14 +129,14 @@ class MirrorSettings:
         )
 
     @cached_property
-    def copies_topic(self) -> Callable[[str], bool]:
+    def includes_topic(self) -> Callable[[str], bool]:
         """Whether a topic is copied. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
         # The registry of this cluster writes the topic itself when schemas are copied to it.
         excluded = [self.topics_exclude, re.escape(SCHEMAS)] if self.schema_registry_url else [self.topics_exclude]
         return matcher(self.topics_include, ",".join(excluded))
 
     @cached_property
-    def copies_group(self) -> Callable[[str], bool]:
+    def includes_group(self) -> Callable[[str], bool]:
         return matcher(self.groups_include, self.groups_exclude)
 
     @cached_property
@@ -149,13 +149,13 @@ class MirrorSettings:
         timeout_s = self.request_timeout_ms / 1000
         return self.fetch_wait_max_ms / 1000 + (min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s)
 
-    def copy_name(self, topic: str) -> str:
+    def target_name(self, topic: str) -> str:
         """The name that the copy of this topic has."""
         return self.mirror_topic_prefix + topic
 
-    def source_name(self, copy: str) -> str:
+    def source_name(self, target: str) -> str:
         """The name of the topic that has this copy."""
-        return copy.removeprefix(self.mirror_topic_prefix)
+        return target.removeprefix(self.mirror_topic_prefix)
 
 
 DEFINITIONS: Mapping[str, Definition] = definitions_of(MirrorSettings)
@@ -203,7 +203,7 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
     if texts.get("security.protocol", "PLAINTEXT") not in SECURITY_PROTOCOLS:
         raise ConfigError(f"security.protocol must be one of {', '.join(SECURITY_PROTOCOLS)}", key="security.protocol")
     try:
-        _ = settings.bootstrap, settings.copies_topic
+        _ = settings.bootstrap, settings.includes_topic
     except KafkaError as error:
         raise ConfigError(error.message, key=None) from None
     except ClientError as error:

@@ -182,12 +182,12 @@ def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | 
     """Request the source's metadata of these topics, or else of all. `topics` are names of copies. Blocks."""
     names = None if topics is None else [settings.source_name(topic) for topic in topics]
     response: MetadataResponse = client.metadata(names)
-    named = [(settings.copy_name(topic.name or ""), topic) for topic in response.topics]
+    named = [(settings.target_name(topic.name or ""), topic) for topic in response.topics]
     return SourceMetadata(
         response.cluster_id or "",
         {broker.node_id: (broker.host, broker.port) for broker in response.brokers},
-        {copy: topic for copy, topic in named if not topic.error_code},
-        {copy: ErrorCode(topic.error_code) for copy, topic in named if topic.error_code},
+        {target: topic for target, topic in named if not topic.error_code},
+        {target: ErrorCode(topic.error_code) for target, topic in named if topic.error_code},
         client.any().version(ApiKey.METADATA) >= RELIABLE_EPOCHS_MIN_VERSION,
     )
 

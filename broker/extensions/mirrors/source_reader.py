@@ -66,7 +66,7 @@ PartitionKey = tuple[str, int]
 class Position:
     """From where a partition is fetched. A new one replaces it when the copy continues somewhere else.
 
-    `copied_epoch` is the source's leader epoch of the last copied record, -1 without one. `topic_id` is empty before
+    `mirrored_epoch` is the source's leader epoch of the last copied record, -1 without one. `topic_id` is empty before
     Kafka 2.8."""
 
     topic: str
@@ -74,7 +74,7 @@ class Position:
     partition: int
     offset: int
     leader_epoch: int
-    copied_epoch: int
+    mirrored_epoch: int
     # The checksum of the batch before `offset`, if the source must have the same one.
     last_checksum: int | None = None
     # Where an empty copy begins: the first record of this time (ms), and at most so many records before the end.
@@ -119,7 +119,7 @@ class Refused:
 class Compared:
     """The copy and the source have different histories. The partition is not fetched any more.
 
-    The source answered with its newest leader epoch up to `copied_epoch`, and the end of that epoch."""
+    The source answered with its newest leader epoch up to `mirrored_epoch`, and the end of that epoch."""
 
     position: Position
     leader_epoch: int
@@ -263,13 +263,13 @@ class SourceReader:
 
     def _compare(self, connection: Connection, positions: Sequence[Position]) -> None:
         """Ask for the end of the leader epoch that the copy has reached."""
-        asked = {each.key: each for each in positions if each.copied_epoch >= 0}
+        asked = {each.key: each for each in positions if each.mirrored_epoch >= 0}
         can_ask = connection.api_versions.get(ApiKey.OFFSET_FOR_LEADER_EPOCH, (0, 0))[1] >= FENCING_MIN_VERSION
         if asked and can_ask:
             topics: dict[str, OffsetForLeaderTopic] = {}
             for each in asked.values():
                 wanted = OffsetForLeaderPartition(
-                    partition=each.partition, current_leader_epoch=each.leader_epoch, leader_epoch=each.copied_epoch
+                    partition=each.partition, current_leader_epoch=each.leader_epoch, leader_epoch=each.mirrored_epoch
                 )
                 topics.setdefault(each.topic, OffsetForLeaderTopic(topic=each.topic)).partitions.append(wanted)
             request = OffsetForLeaderEpochRequest(replica_id=CONSUMER_REPLICA, topics=list(topics.values()))
@@ -278,7 +278,7 @@ class SourceReader:
                     position = asked[topic.topic, found.partition]
                     if found.error_code:
                         self._refuse(Refused(position, ErrorCode(found.error_code)))
-                    elif found.leader_epoch != position.copied_epoch or found.end_offset < position.offset:
+                    elif found.leader_epoch != position.mirrored_epoch or found.end_offset < position.offset:
                         self.forget(position)
                         self._deliver(self, Compared(position, found.leader_epoch, found.end_offset))
         until_s = time.monotonic() + COMPARING_S_MAX
@@ -317,7 +317,7 @@ class SourceReader:
             return  # the next fetch shows why
         if found.error_code:
             self._refuse(Refused(position, ErrorCode(found.error_code)))
-        elif not found.records and position.copied_epoch >= 0:
+        elif not found.records and position.mirrored_epoch >= 0:
             # The source has it, but its new leader has not committed it yet.
             self._refuse(Refused(position, ErrorCode.OFFSET_NOT_AVAILABLE))
         elif not found.records or not _is_last_batch(found.records, position):

@@ -22,7 +22,7 @@ from millstream.broker.client.mirrors import (
     Totals,
 )
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, shown
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
@@ -96,7 +96,7 @@ class _Row(NamedTuple):
 
     is_later: bool
     topic: str
-    copy: MirrorTopic
+    mirrored: MirrorTopic
     partitions: range
     # The partitions without a leader, which nobody copies.
     offline: frozenset[int]
@@ -119,24 +119,24 @@ def _known(
         if command.name in ("", each.name)
     }
     rows: dict[str, list[_Row]] = {name: [] for name in statuses}
-    for copy in image.mirror_topics.values():
+    for mirrored in image.mirror_topics.values():
         yield
-        topic = image.topics_by_id.get(copy.topic_id)
-        if topic is None or copy.mirror not in statuses:
+        topic = image.topics_by_id.get(mirrored.topic_id)
+        if topic is None or mirrored.mirror not in statuses:
             continue
-        state, count = copy.state, len(topic.partitions)
-        if any(each.state == MirrorState.FAILED for each in copy.partitions.values()):
+        state, count = mirrored.state, len(topic.partitions)
+        if any(each.state == MirrorState.FAILED for each in mirrored.partitions.values()):
             state = MirrorState.FAILED
         is_later = has_pages and state != MirrorState.FAILED
         offline = frozenset(each.partition for each in topic.partitions if each.leader == NO_LEADER)
-        rows[copy.mirror].append(_Row(is_later, topic.name, copy, range(count), offline))
-        if (totals := statuses[copy.mirror].totals) is not None:
+        rows[mirrored.mirror].append(_Row(is_later, topic.name, mirrored, range(count), offline))
+        if (totals := statuses[mirrored.mirror].totals) is not None:
             totals.topics += 1
             totals.partitions += count
-            totals.stalled_partitions += sum(copy.state_of(index) is MirrorState.MIRRORING for index in offline)
+            totals.stalled_partitions += sum(mirrored.state_of(index) is MirrorState.MIRRORING for index in offline)
             name = _NAMES[state]
             totals.states[name] = totals.states.get(name, 0) + 1
-            for each in copy.partitions.values():
+            for each in mirrored.partitions.values():
                 totals.lost_records += each.lost_records
     for name, found in rows.items():
         found.sort(key=itemgetter(0, 1))
@@ -174,17 +174,17 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
             status.node_id, status.refreshed_ms = mirrors.services.node_id, refresher.refreshed_ms
             status.problem, status.skipped = refresher.problem, refresher.skipped
         topics: dict[str, TopicStatus] = {}
-        for copy in list(link.copies.values()):
+        for mirrored in list(link.mirrored_partitions.values()):
             yield
-            idle_s = time.monotonic() - copy.progress.advanced_s
-            is_stalled = copy.is_wanted and idle_s > link.settings.stalled_s(copy.problem)
+            idle_s = time.monotonic() - mirrored.progress.advanced_s
+            is_stalled = mirrored.is_wanted and idle_s > link.settings.stalled_s(mirrored.problem)
             if status.totals is not None:
-                status.totals.add(*_delay(copy, time.monotonic(), is_stalled=is_stalled))
+                status.totals.add(*_delay(mirrored, time.monotonic(), is_stalled=is_stalled))
                 status.totals.stalled_partitions += is_stalled
-            name_of_topic = copy.partition.topic
+            name_of_topic = mirrored.partition.topic
             if listed is None or name_of_topic in listed:
                 topic = topics.setdefault(name_of_topic, TopicStatus(name_of_topic, ""))
-                topic.partitions.append(_live(copy, mirrors.services.node_id, is_stalled=is_stalled))
+                topic.partitions.append(_live(mirrored, mirrors.services.node_id, is_stalled=is_stalled))
         status.topics = list(topics.values())
         found.append(status)
     found += [sender.status() for other, sender in mirrors.senders.items() if name in ("", other)]
@@ -203,36 +203,38 @@ def _ends(services: Services, settings: MirrorSettings) -> Steps[dict[str, dict[
     with suppress(KafkaError):  # matching the names takes too long. The thread reports that
         for partition in list(services.partitions):
             yield
-            if partition.is_leader and settings.copies_topic(partition.topic):
+            if partition.is_leader and settings.includes_topic(partition.topic):
                 ends.setdefault(partition.topic, {})[partition.index] = partition.high_watermark
     return ends
 
 
-def _delay(copy: CopiedPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
+def _delay(mirrored: MirroredPartition, now_s: float, *, is_stalled: bool) -> tuple[int | None, int | None]:
     """How far a copy is behind: the `lag` and `behind_ms` of its status."""
-    progress = copy.progress
-    lag = max(0, progress.source_end - copy.durable_end_offset) if progress.source_end >= 0 else None
+    progress = mirrored.progress
+    lag = max(0, progress.source_end - mirrored.durable_end_offset) if progress.source_end >= 0 else None
     if progress.complete_s is None:
         return lag, round((now_s - progress.advanced_s) * 1000) if is_stalled else None
     behind_s = now_s - progress.complete_s
-    return lag, 0 if behind_s < PROMPT_S and not copy.problem else round(behind_s * 1000)
+    return lag, 0 if behind_s < PROMPT_S and not mirrored.problem else round(behind_s * 1000)
 
 
-def _live(copy: CopiedPartition, node_id: int, *, is_stalled: bool) -> PartitionStatus:
+def _live(mirrored: MirroredPartition, node_id: int, *, is_stalled: bool) -> PartitionStatus:
     now_s = time.monotonic()
-    lag, behind_ms = _delay(copy, now_s, is_stalled=is_stalled)
+    lag, behind_ms = _delay(mirrored, now_s, is_stalled=is_stalled)
     return PartitionStatus(
-        copy.partition.index,
+        mirrored.partition.index,
         STALLED if is_stalled else "",
         node_id=node_id,
-        end_offset=copy.durable_end_offset,
-        source_end_offset=copy.progress.source_end,
+        end_offset=mirrored.durable_end_offset,
+        source_end_offset=mirrored.progress.source_end,
         lag=lag,
         behind_ms=behind_ms,
-        bytes_copied=copy.progress.bytes_copied,
-        source_epoch=copy.copied_epoch,
-        reason=copy.problem,
-        retry_in_ms=round((copy.retry_at_s - now_s) * 1000) if copy.problem and copy.retry_at_s > now_s else None,
+        bytes_copied=mirrored.progress.bytes_copied,
+        source_epoch=mirrored.mirrored_epoch,
+        reason=mirrored.problem,
+        retry_in_ms=round((mirrored.retry_at_s - now_s) * 1000)
+        if mirrored.problem and mirrored.retry_at_s > now_s
+        else None,
     )
 
 
@@ -270,11 +272,11 @@ def _merged(
         for row in rows:
             yield
             partitions = [
-                _of_partition(row.copy, index, live.get((name, row.topic, index)) or _unreported(row, index))
+                _of_partition(row.mirrored, index, live.get((name, row.topic, index)) or _unreported(row, index))
                 for index in row.partitions
             ]
-            state = MirrorState(row.copy.state).name
-            statuses[name].topics.append(TopicStatus(row.topic, state, row.copy.reason, partitions))
+            state = MirrorState(row.mirrored.state).name
+            statuses[name].topics.append(TopicStatus(row.topic, state, row.mirrored.reason, partitions))
     return sorted(statuses.values(), key=lambda each: each.name)
 
 
@@ -309,10 +311,10 @@ def _unreported(row: _Row, index: int) -> PartitionStatus:
     return PartitionStatus(index, "")
 
 
-def _of_partition(copy: MirrorTopic, index: int, status: PartitionStatus) -> PartitionStatus:
-    known = copy.partition(index)
-    if status.state != STALLED or copy.state_of(index) is not MirrorState.MIRRORING:
-        status.state = copy.state_of(index).name
+def _of_partition(mirrored: MirrorTopic, index: int, status: PartitionStatus) -> PartitionStatus:
+    known = mirrored.partition(index)
+    if status.state != STALLED or mirrored.state_of(index) is not MirrorState.MIRRORING:
+        status.state = mirrored.state_of(index).name
     status.lost_records = known.lost_records
     status.reason = known.reason or status.reason
     status.events = [_event(event) for event in known.events]

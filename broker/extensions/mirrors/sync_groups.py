@@ -37,6 +37,6 @@ def _source_names(run: MirrorRun) -> set[str]:
 def _was_cut(run: MirrorRun, partition: TopicPartition, offset: int) -> bool:
     """Whether the record before this offset of the copy was cut off, because the source lacked it."""
     topic = run.image.topics_by_name.get(partition[0])
-    copy = None if topic is None else run.image.mirror_topics.get(topic.topic_id)
-    events = () if copy is None else copy.partition(partition[1]).events
+    mirrored = None if topic is None else run.image.mirror_topics.get(topic.topic_id)
+    events = () if mirrored is None else mirrored.partition(partition[1]).events
     return any(event.kind == MirrorEventKind.CUT and event.offset < offset <= event.end_offset for event in events)

@@ -15,7 +15,7 @@ from millstream.broker.controller.features import require_level
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, NO_REGISTRY, MirrorSettings
 from millstream.broker.metadata import (
-    SCHEMA_COPIES_MIN_LEVEL,
+    MIRRORED_SCHEMAS_MIN_LEVEL,
     SCHEMAS,
     MetadataImage,
     Mirror,
@@ -45,7 +45,7 @@ async def require_registry(services: Services, settings: MirrorSettings) -> None
     """Raises KafkaError or ClientError if schemas are to be copied, and one of the registries cannot be used."""
     if not any(name.startswith("schema.registry.") for name in settings.texts):
         return
-    require_level(services.metadata.image, SCHEMA_COPIES_MIN_LEVEL, "copying schemas needs")
+    require_level(services.metadata.image, MIRRORED_SCHEMAS_MIN_LEVEL, "copying schemas needs")
     if not settings.schema_registry_url:
         return
     if not services.config.schema_registry_enable:
@@ -81,12 +81,12 @@ async def _copy_schemas(run: MirrorRun) -> None:
         OtherRegistry,
         OwnRegistry,
         copy_schemas,
-        is_copy,
+        is_importing,
         topic_subjects,
     )
 
     source, name = OtherRegistry(run.settings), run.mirror.name
-    also_as = topic_subjects(run.settings, _copied_topics(run))
+    also_as = topic_subjects(run.settings, _mirrored_topics(run))
     is_source_of_other = await _is_copied_back(run)
 
     def may_begin(own: OwnRegistry) -> bool:
@@ -97,7 +97,7 @@ async def _copy_schemas(run: MirrorRun) -> None:
         if not is_current or _states(run.image, name) & ENDED:
             return False
         # A registry that is a copy already stays one when the source has a new context.
-        return not is_source_of_other or is_copy(own) or _begins_first(run, source)
+        return not is_source_of_other or is_importing(own) or _begins_first(run, source)
 
     def copy(client: Client) -> None:
         own = OwnRegistry(client)
@@ -106,12 +106,12 @@ async def _copy_schemas(run: MirrorRun) -> None:
     await _with_own_client(run.services, copy)
 
 
-def _copied_topics(run: MirrorRun) -> Callable[[str], bool]:
+def _mirrored_topics(run: MirrorRun) -> Callable[[str], bool]:
     """Whether the source's topic of this name has a copy."""
-    image, copy_name = run.image, run.settings.copy_name
-    copies = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == run.mirror.name}
-    names = {image.topics_by_id[topic_id].name for topic_id in copies if topic_id in image.topics_by_id}
-    return lambda topic: copy_name(topic) in names
+    image, target_name = run.image, run.settings.target_name
+    mirrored_ids = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == run.mirror.name}
+    names = {image.topics_by_id[topic_id].name for topic_id in mirrored_ids if topic_id in image.topics_by_id}
+    return lambda topic: target_name(topic) in names
 
 
 async def _is_copied_back(run: MirrorRun) -> bool:
@@ -127,9 +127,9 @@ async def _is_copied_back(run: MirrorRun) -> bool:
 
 def _begins_first(run: MirrorRun, source: Registry) -> bool:
     """Two mirrors that begin at the same time find each other, and neither copies schemas. Then one of them begins."""
-    from millstream.broker.extensions.mirrors.schemas import is_copy
+    from millstream.broker.extensions.mirrors.schemas import is_importing
 
-    idle = () if is_copy(source) else (run.settings.schema_registry_url,)
+    idle = () if is_importing(source) else (run.settings.schema_registry_url,)
     is_waiting = run.source.idle_registry.gone(idle, run.settings.mirror_metadata_refresh_interval_ms)
     return bool(is_waiting) and run.image.cluster_id < run.mirror.source_cluster_id
 
@@ -163,7 +163,7 @@ async def sync_schema_settings(run: MirrorRun, subjects_max: int | None = None) 
             topic_subjects,
         )
 
-        source, also_as = OtherRegistry(run.settings), topic_subjects(run.settings, _copied_topics(run))
+        source, also_as = OtherRegistry(run.settings), topic_subjects(run.settings, _mirrored_topics(run))
         await _with_own_client(
             run.services,
             lambda own: copy_configs(source, OwnRegistry(own), run.skip, subjects_max=subjects_max, also_as=also_as),
@@ -187,9 +187,9 @@ def send_schemas(
 
     def is_sent(name_of_topic: str) -> bool:
         topic = image.topics_by_name.get(name_of_topic)
-        copy = None if topic is None else image.mirror_topics.get(topic.topic_id)
-        is_own = topic is not None and (copy is None or copy.state == MirrorState.STOPPED)
-        return is_own and settings.copies_topic(name_of_topic)
+        mirrored = None if topic is None else image.mirror_topics.get(topic.topic_id)
+        is_own = topic is not None and (mirrored is None or mirrored.state == MirrorState.STOPPED)
+        return is_own and settings.includes_topic(name_of_topic)
 
     also_as = topic_subjects(settings, is_sent)
     try:

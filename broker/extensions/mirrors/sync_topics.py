@@ -43,10 +43,10 @@ async def sync_partitions(run: MirrorRun) -> None:
     image = run.image
     missing = {}
     for topic in run.topics():
-        copy = image.topics_by_id[topic.topic_id]
-        found = run.source_topics.get(copy.name)
-        if found is not None and len(found.partitions) > len(copy.partitions):
-            missing[copy.name] = len(found.partitions)
+        mirrored = image.topics_by_id[topic.topic_id]
+        found = run.source_topics.get(mirrored.name)
+        if found is not None and len(found.partitions) > len(mirrored.partitions):
+            missing[mirrored.name] = len(found.partitions)
     if missing:
         await on_both(run, partial(_add_partitions, run, missing))
 
@@ -71,7 +71,7 @@ def _copy_settings(run: MirrorRun, names: list[str], source: Client, own: Client
         return
     refused: dict[str, KafkaError] = {}
     described = describe_topics_configs(source, list(map(run.settings.source_name, names)), refused=refused)
-    _SettingsCopier(run, own).copy_all({run.settings.copy_name(name): configs for name, configs in described.items()})
+    _SettingsCopier(run, own).copy_all({run.settings.target_name(name): configs for name, configs in described.items()})
     if refused:
         codes = sorted({error.code.name for error in refused.values()})
         why = f"the source refuses to show them ({', '.join(codes)}), so {KEEPS}"
@@ -139,7 +139,7 @@ class _SettingsCopier:
                 return ""
             if each.setting in run.source.topic_settings[name]:
                 return "It was removed at the source just now, and the copy follows soon"
-            is_mirrors = each.setting in DELETING or inherited.get(each.setting) == each.copy
+            is_mirrors = each.setting in DELETING or inherited.get(each.setting) == each.target
             return ONLY_HERE if is_own(here, each.setting) and not is_mirrors else ""
 
         if FORMAT in there and (there[FORMAT].value or "").startswith(OLD_FORMATS):

@@ -107,22 +107,22 @@ class Verifier:
     def spot_check(self) -> None:
         """Compare the first and the last records of partitions. Those that are not copied yet do not count."""
         until_s, pairs = time.monotonic() + SPOT_S_MAX, self._pairs(lambda *_: None)
-        for number, (source, copy) in enumerate(random.sample(pairs, len(pairs))):
+        for number, (source, target) in enumerate(random.sample(pairs, len(pairs))):
             if time.monotonic() > until_s:
                 name = f"of {len(pairs) - number} of {len(pairs)} partitions"
                 self.report.unchecked.insert(0, Skipped(RECORDS, name, f"the time was up. {READS_ALL}"))
                 break
             with self._checking(RECORDS, str(source.log)):
-                self._compare(source, copy, lambda stretches: sampled(stretches, 2, SPOT_OFFSETS))
+                self._compare(source, target, lambda stretches: sampled(stretches, 2, SPOT_OFFSETS))
 
     def check_records(self, samples: int | None, advance: Callable[[int], None]) -> None:
         """Compare all records, or `samples` stretches of each partition. `advance` counts the partitions."""
-        for source, copy in self._pairs(self._differs):
+        for source, target in self._pairs(self._differs):
             with self._checking(RECORDS, str(source.log)):
                 self._compare(
-                    source, copy, None if samples is None else lambda found: sampled(found, samples, SAMPLE_OFFSETS)
+                    source, target, None if samples is None else lambda found: sampled(found, samples, SAMPLE_OFFSETS)
                 )
-                self._compare_ends(source, copy)
+                self._compare_ends(source, target)
             advance(1)
         if self._promoted:
             with self._checking("late records", "all"):
@@ -172,22 +172,22 @@ class Verifier:
 
     def _pairs(self, differs: Skip) -> list[tuple[Side, Side]]:
         """The partitions that can be read on both sides."""
-        copy_name, partitions = self._settings.copy_name, []
-        counts = partition_counts(self._target, list(map(copy_name, sorted(self._topics))))
+        target_name, partitions = self._settings.target_name, []
+        counts = partition_counts(self._target, list(map(target_name, sorted(self._topics))))
         originals = partition_counts(self._source, sorted(self._topics))
         for name in sorted(self._topics - originals.keys()):
             self.report.unchecked.append(Skipped("topic", name, "the source does not show it"))
         for name, count in sorted(originals.items()):
-            copied = counts.get(copy_name(name), 0)
+            copied = counts.get(target_name(name), 0)
             if copied < count:
                 differs("topic", name, f"it has {count} partitions at the source, and {copied or 'none'} at the copy")
             partitions += [(name, index) for index in range(min(count, copied))]
         _ = self._table  # before the ends, so that both sides have what it lists
-        copies = _sides(self._target, [(copy_name(name), index) for name, index in partitions])
+        targets = _sides(self._target, [(target_name(name), index) for name, index in partitions])
         sources, pairs = _sides(self._source, partitions), []
         for name, index in partitions:
-            if (name, index) in sources and (copy_name(name), index) in copies:
-                pairs.append((sources[name, index], copies[copy_name(name), index]))
+            if (name, index) in sources and (target_name(name), index) in targets:
+                pairs.append((sources[name, index], targets[target_name(name), index]))
             else:
                 self.report.unchecked.append(Skipped(RECORDS, f"{name}-{index}", "it has no leader on one side"))
         return pairs
@@ -200,25 +200,27 @@ class Verifier:
         table = read_table(self._target, self._name)
         return {(name, index): found for (name, topic_id, index), found in table.items() if ids.get(name) == topic_id}
 
-    def _compare(self, source: Side, copy: Side, choose: Callable[[list[Stretch]], list[Stretch]] | None) -> None:
+    def _compare(self, source: Side, target: Side, choose: Callable[[list[Stretch]], list[Stretch]] | None) -> None:
         one, late_from = source.log.partition, None
         if self._is_outgoing:
             stretches = stretches_of(self._table[one].runs if one in self._table else (), source.start)
         else:
             has_all = self._settings.mirror_start_time is None and self._settings.mirror_start_records is None
-            end = min(source.end, copy.end, self._promoted.get(copy.log.partition, copy.end))
-            offsets = range(source.start if has_all else max(source.start, copy.start), end)
+            end = min(source.end, target.end, self._promoted.get(target.log.partition, target.end))
+            offsets = range(source.start if has_all else max(source.start, target.start), end)
             stretches = [Stretch(offsets, offsets)]
             if offsets.start > source.start:
                 self._is_meant(RECORDS, str(source.log), f"the copy begins at offset {offsets.start}")
-            late_from = self._late.first_aborted(copy.log.partition) if copy.log.partition in self._promoted else None
-        produced = ProducedCopies(copy.log)
+            late_from = (
+                self._late.first_aborted(target.log.partition) if target.log.partition in self._promoted else None
+            )
+        produced = ProducedCopies(target.log)
         match = produced.match if self._is_outgoing else has_same_content
         # Only a copy that lacks the start of a stretch is read for its size.
-        is_cut = any(each.copy.start < copy.start for each in stretches)
+        is_cut = any(each.target.start < target.start for each in stretches)
         bytes_max = sys.maxsize if choose is None else SAMPLE_BYTES_MAX
-        cleanup = self._cleanup(one[0], lambda size_bytes: is_cut and copy.log.has_bytes(min(size_bytes, bytes_max)))
-        comparison = Comparison(source, copy, cleanup, late_from, match)
+        cleanup = self._cleanup(one[0], lambda size_bytes: is_cut and target.log.has_bytes(min(size_bytes, bytes_max)))
+        comparison = Comparison(source, target, cleanup, late_from, match)
         for why in comparison.of_all(stretches) if choose is None else comparison.of_sample(choose(stretches)):
             self._differs(RECORDS, str(source.log), why)
         if comparison.expired:
@@ -233,23 +235,23 @@ class Verifier:
         self.report.partitions += 1
         self.report.records += comparison.compared
 
-    def _compare_ends(self, source: Side, copy: Side) -> None:
+    def _compare_ends(self, source: Side, target: Side) -> None:
         one, why = source.log.partition, ""
         if self._is_outgoing:
             offsets = self._table.get(one, PartitionOffsets(("", "", 0), {}))
             if record := next(source.log.records(max(source.start, offsets.next_offset), source.end), None):
                 why = f"the records from offset {record.offset} on are not copied yet"
-            elif record := next(copy.log.records(max(copy.start, offsets.target_end), copy.end), None):
+            elif record := next(target.log.records(max(target.start, offsets.target_end), target.end), None):
                 why = f"only the copy has the records from its offset {record.offset} on"
-        elif copy.log.partition[0] in self._promoted_topics:
-            if copy.end < (end := self._promoted.get(copy.log.partition, 0)):
+        elif target.log.partition[0] in self._promoted_topics:
+            if target.end < (end := self._promoted.get(target.log.partition, 0)):
                 self._differs(
-                    RECORDS, str(source.log), f"the copy ends at offset {copy.end}, and was promoted at {end}"
+                    RECORDS, str(source.log), f"the copy ends at offset {target.end}, and was promoted at {end}"
                 )
             return  # `LateRecords` reads the rest
-        elif copy.end > source.end:
-            why = f"the copy ends at offset {copy.end}, and the source at {source.end}"
-        elif copy.end < source.end and (end := copy.log.end()) < source.end:
+        elif target.end > source.end:
+            why = f"the copy ends at offset {target.end}, and the source at {source.end}"
+        elif target.end < source.end and (end := target.log.end()) < source.end:
             why = f"{source.end - end} records are not copied yet"
         if why:
             self._differs(RECORDS, str(source.log), why)
@@ -257,14 +259,14 @@ class Verifier:
             why = f"a transaction is open at the source, so nobody can read the offsets from {source.end} on"
             self.report.unchecked.append(Skipped(RECORDS, str(source.log), why))
 
-    def _cleanup(self, topic: str, copy_has_bytes: Callable[[int], bool]) -> Cleanup:
+    def _cleanup(self, topic: str, target_has_bytes: Callable[[int], bool]) -> Cleanup:
         theirs, ours = (
             {name: config.value or "" for name, config in side.get(each, {}).items()}
-            for side, each in zip(self._configs, (topic, self._settings.copy_name(topic)), strict=True)
+            for side, each in zip(self._configs, (topic, self._settings.target_name(topic)), strict=True)
         )
         is_compacted = any("compact" in side.get(POLICY, "") for side in (theirs, ours))
         lag = "" if self._settings.excludes_setting(COMPACTION_LAG) else theirs.get(COMPACTION_LAG, "")
-        expired_before_ms = _expired_before_ms(theirs, ours, copy_has_bytes)
+        expired_before_ms = _expired_before_ms(theirs, ours, target_has_bytes)
         return Cleanup(is_compacted, expired_before_ms, int(lag) if lag.isdecimal() else 0)
 
     # --- settings and groups ----------------------------------------------------------------------------------------
@@ -278,17 +280,17 @@ class Verifier:
             return describe_topics_configs(client, names, refused={}) if has_api else {}
 
         names = sorted(self._topics)
-        return shown(self._source, names), shown(self._target, list(map(self._settings.copy_name, names)))
+        return shown(self._source, names), shown(self._target, list(map(self._settings.target_name, names)))
 
     def _compare_settings(self) -> None:
-        (theirs, ours), copy_name = self._configs, self._settings.copy_name
-        existing = partition_counts(self._target, list(map(copy_name, sorted(self._topics))))
+        (theirs, ours), target_name = self._configs, self._settings.target_name
+        existing = partition_counts(self._target, list(map(target_name, sorted(self._topics))))
         remarks, excluded, hidden = Remarks(), Remarks(), []
-        for name in sorted(name for name in self._topics if copy_name(name) in existing):
-            if name not in theirs or copy_name(name) not in ours:
+        for name in sorted(name for name in self._topics if target_name(name) in existing):
+            if name not in theirs or target_name(name) not in ours:
                 hidden.append(name)
                 continue
-            for each in differences(theirs[name], ours[copy_name(name)]):
+            for each in differences(theirs[name], ours[target_name(name)]):
                 if self._settings.excludes_setting(each.setting):
                     excluded.add("setting", each.setting, name, f"{each.text}. {EXCLUDED}")
                 else:
@@ -301,13 +303,13 @@ class Verifier:
             )
 
     def _compare_groups(self) -> None:
-        copies = set(map(self._settings.copy_name, self._topics))
+        targets = set(map(self._settings.target_name, self._topics))
         for group in list_groups(self._source):
-            if self._settings.copies_group(group.group_id):
+            if self._settings.includes_group(group.group_id):
                 with self._checking("group", group.group_id):
                     is_share = group.group_type.lower() == SHARE_PROTOCOL
                     theirs = _offsets(self._source, group.group_id, self._topics, is_share=is_share)
-                    ours = _offsets(self._target, group.group_id, copies, is_share=is_share) if theirs else {}
+                    ours = _offsets(self._target, group.group_id, targets, is_share=is_share) if theirs else {}
                     self.report.groups += bool(theirs)
                     for one, position in sorted(theirs.items()):
                         self._compare_offset(group.group_id, one, position, ours)
@@ -315,23 +317,23 @@ class Verifier:
     def _compare_offset(
         self, group: str, one: TopicPartition, position: SharePosition, ours: Mapping[TopicPartition, SharePosition]
     ) -> None:
-        copy, wanted = Log(self._target, (self._settings.copy_name(one[0]), one[1])), position.start
+        target, wanted = Log(self._target, (self._settings.target_name(one[0]), one[1])), position.start
         if self._is_outgoing:
             translated = Translator(self._settings, self._table, self._differs, self._source, self._target)(one, wanted)
             if translated is None:
                 return  # the partition has no records, or they are named as missing
             wanted = translated
         # Later offsets of the source belong to late records, or to those of the way back.
-        found = ours[copy.partition].start if copy.partition in ours else None
-        promoted = self._promoted.get(copy.partition, math.inf)
+        found = ours[target.partition].start if target.partition in ours else None
+        promoted = self._promoted.get(target.partition, math.inf)
         name, wanted = "{} in {}-{}".format(group, *one), int(min(wanted, promoted))
         # A group that has gone on at the copy has got them again already.
         if position.finished != 0 and wanted < promoted and (found is None or found <= wanted):
             remarks = self.report.unchecked if position.finished is None else self.report.differences
             remarks.append(Skipped(FINISHED_JOBS, f"of {name}", why_repeated(position)))
-        if found == wanted or (found is not None and found > wanted and copy.partition[0] in self._promoted_topics):
+        if found == wanted or (found is not None and found > wanted and target.partition[0] in self._promoted_topics):
             return
-        if found is not None and _lead_to_same_record(copy, *sorted((found, wanted))):
+        if found is not None and _lead_to_same_record(target, *sorted((found, wanted))):
             return
         self._differs(
             "offset", name, f"it must be {wanted} at the copy, and is {'missing' if found is None else found}"
@@ -339,7 +341,7 @@ class Verifier:
 
 
 def _expired_before_ms(
-    theirs: Mapping[str, str], ours: Mapping[str, str], copy_has_bytes: Callable[[int], bool]
+    theirs: Mapping[str, str], ours: Mapping[str, str], target_has_bytes: Callable[[int], bool]
 ) -> float:
     """The copy may have deleted older records. `theirs` and `ours` are the settings of source and copy."""
     if "delete" not in theirs.get(POLICY, ""):
@@ -347,7 +349,7 @@ def _expired_before_ms(
     retention_bytes = theirs.get("retention.bytes", "")
     is_limited = retention_bytes.isdecimal() and retention_bytes == ours.get("retention.bytes")
     # Retention leaves at least that much. Only compaction can make it less afterwards.
-    if is_limited and ("compact" in theirs[POLICY] or copy_has_bytes(int(retention_bytes))):
+    if is_limited and ("compact" in theirs[POLICY] or target_has_bytes(int(retention_bytes))):
         return math.inf
     retention_ms = theirs.get("retention.ms", "")
     return time.time() * 1000 - int(retention_ms) if retention_ms.isdecimal() else -math.inf

@@ -44,7 +44,7 @@ class NewestValues:
             if len(newest) > self._keys_max:
                 self._halve()
 
-    def forget_those_of_the_copy(self) -> None:
+    def forget_those_of_the_target(self) -> None:
         """Forget the keys that only the copy has. Retention may have deleted them at the source."""
         ours, theirs = self._newest
         self._newest[1] = {key: newest for key, newest in theirs.items() if key in ours}

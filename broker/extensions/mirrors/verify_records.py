@@ -33,15 +33,15 @@ class Stretch(NamedTuple):
     `is_aligned`: they also have the same distances. Otherwise, the source can have deleted the first ones."""
 
     source: range
-    copy: range
+    target: range
     is_aligned: bool = True
 
     @property
     def shift(self) -> int:
-        return self.copy.start - self.source.start
+        return self.target.start - self.source.start
 
     def part(self, first: int, count: int) -> Stretch:
-        return Stretch(self.source[first : first + count], self.copy[first : first + count])
+        return Stretch(self.source[first : first + count], self.target[first : first + count])
 
 
 class Side(NamedTuple):
@@ -57,14 +57,14 @@ def stretches_of(runs: Sequence[Run], start: int) -> list[Stretch]:
     """The stretches to compare, from the table of an outgoing mirror.
 
     The source has deleted the records before `start`."""
-    found, source, copy = [], start, runs[0].target if runs else 0
+    found, source, target = [], start, runs[0].target if runs else 0
     for run in runs:
-        if max(start, source) < run.source or (start <= source and copy < run.target):
-            found.append(Stretch(range(source, max(source, run.source)), range(copy, run.target), is_aligned=False))
-        source, copy = run.source + run.records, run.target + run.records
+        if max(start, source) < run.source or (start <= source and target < run.target):
+            found.append(Stretch(range(source, max(source, run.source)), range(target, run.target), is_aligned=False))
+        source, target = run.source + run.records, run.target + run.records
         if source > start:
             found.append(
-                Stretch(range(run.source, source), range(run.target, copy)).part(
+                Stretch(range(run.source, source), range(run.target, target)).part(
                     max(0, start - run.source), run.records
                 )
             )
@@ -103,7 +103,7 @@ class Comparison:
     def __init__(
         self,
         source: Side,
-        copy: Side,
+        target: Side,
         cleanup: Cleanup,
         late_from: int | None = None,
         match: Callable[[Record, Record], bool] = has_same_content,
@@ -114,7 +114,7 @@ class Comparison:
         # Records of a sample that only one side has. Compaction may or may not have removed them from the other one.
         self.in_doubt = 0
         self._match = match
-        self._sides = source, copy
+        self._sides = source, target
         self._is_compacted, self._expired_before_ms, self._compaction_lag_ms = cleanup
         self._late_from = source.end if late_from is None else late_from
         # By sentence: how many, and the first offset.
@@ -158,16 +158,16 @@ class Comparison:
     ) -> list[range]:
         """Read both sides once. Returns the hashes of the keys whose newest values were not compared."""
         source = _Cursor(self._sides[0], stretches[0].source.start, stretches[-1].source.stop)
-        copy = _Cursor(self._sides[1], stretches[0].copy.start, stretches[-1].copy.stop)
+        target = _Cursor(self._sides[1], stretches[0].target.start, stretches[-1].target.stop)
         for stretch in stretches:
-            pairs = self._paired(stretch, source.until(stretch.source.stop), copy.until(stretch.copy.stop))
+            pairs = self._paired(stretch, source.until(stretch.source.stop), target.until(stretch.target.stop))
             for pair in filterfalse(self._is_late, pairs):
                 compare(stretch, *pair)
                 for number, record in enumerate(pair if self._is_compacted else ()):
                     if record is not None:
                         newest.note(number, record)
             if stretch.source.start < self._sides[0].start:
-                newest.forget_those_of_the_copy()
+                newest.forget_those_of_the_target()
         self._add_other_values(newest.differing(), stretches[-1])
         return newest.postponed
 
@@ -192,26 +192,26 @@ class Comparison:
             return False
         return ours.timestamp > time.time() * 1000 - self._compaction_lag_ms
 
-    def _paired(self, stretch: Stretch, source: Iterator[Record], copy: Iterator[Record]) -> Iterator[_Pair]:
+    def _paired(self, stretch: Stretch, source: Iterator[Record], target: Iterator[Record]) -> Iterator[_Pair]:
         """Pair the records of both sides.
 
         Leaves out those that the source has deleted, and those that the copy may have deleted."""
         shift, deleted = stretch.shift, self._sides[1].start
         if stretch.is_aligned:
-            if stretch.copy.start < deleted:
+            if stretch.target.start < deleted:
                 source = (each for each in source if each.offset + shift >= deleted or not self._may_lack(each))
-            return _by_offset(source, copy, shift)
-        copy_is_cut, source_is_cut = stretch.copy.start < deleted, stretch.source.start < self._sides[0].start
-        if self._is_compacted and copy_is_cut:
-            return zip_longest(filterfalse(self._is_expired, source), filterfalse(self._is_expired, copy))
-        if self._is_compacted or not (copy_is_cut or source_is_cut):
-            return zip_longest(source, copy)
+            return _by_offset(source, target, shift)
+        target_is_cut, source_is_cut = stretch.target.start < deleted, stretch.source.start < self._sides[0].start
+        if self._is_compacted and target_is_cut:
+            return zip_longest(filterfalse(self._is_expired, source), filterfalse(self._is_expired, target))
+        if self._is_compacted or not (target_is_cut or source_is_cut):
+            return zip_longest(source, target)
         # Only the ends of both sides are known to belong together.
         ours, theirs = (sum(1 for _ in records) for records in self._read(stretch))
         if theirs > ours and source_is_cut:
-            copy = islice(copy, theirs - ours, None)
-        lacking = islice(source, max(0, ours - theirs) if copy_is_cut else 0)
-        return chain(zip(filterfalse(self._may_lack, lacking), repeat(None)), zip_longest(source, copy))
+            target = islice(target, theirs - ours, None)
+        lacking = islice(source, max(0, ours - theirs) if target_is_cut else 0)
+        return chain(zip(filterfalse(self._may_lack, lacking), repeat(None)), zip_longest(source, target))
 
     def _read(self, stretch: Stretch) -> Iterator[Iterator[Record]]:
         for side, offsets in zip(self._sides, stretch[:2], strict=True):
@@ -229,7 +229,7 @@ class Comparison:
         """Report the keys whose newest values still differ.
 
         A later record of a key can have replaced it on one side, also while the others were read."""
-        for side, start in zip(self._sides, (min(last.source.stop, self._late_from), last.copy.stop), strict=True):
+        for side, start in zip(self._sides, (min(last.source.stop, self._late_from), last.target.stop), strict=True):
             for record in side.log.records(max(start, side.start), side.log.end()) if differing else ():
                 differing.pop(hash(record.key), None)
         for offset in differing.values():
@@ -256,18 +256,18 @@ class _Cursor:
             yield record
 
 
-def _by_offset(source: Iterable[Record], copy: Iterator[Record], shift: int) -> Iterator[_Pair]:
+def _by_offset(source: Iterable[Record], target: Iterator[Record], shift: int) -> Iterator[_Pair]:
     """Pairs the records whose offsets differ by `shift`."""
-    theirs = next(copy, None)
+    theirs = next(target, None)
     for ours in source:
         while theirs is not None and theirs.offset < ours.offset + shift:
             yield None, theirs
-            theirs = next(copy, None)
+            theirs = next(target, None)
         if theirs is not None and theirs.offset == ours.offset + shift:
             yield ours, theirs
-            theirs = next(copy, None)
+            theirs = next(target, None)
         else:
             yield ours, None
     while theirs is not None:
         yield None, theirs
-        theirs = next(copy, None)
+        theirs = next(target, None)

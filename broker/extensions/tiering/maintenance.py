@@ -10,7 +10,6 @@ from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
-from millstream.broker.extensions.tiering.copier import Copier
 from millstream.broker.extensions.tiering.object_store import (
     ObjectStore,
     ObjectStoreError,
@@ -21,6 +20,7 @@ from millstream.broker.extensions.tiering.object_store import (
     topic_prefix,
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
+from millstream.broker.extensions.tiering.uploader import Uploader
 from millstream.broker.log import LeaderEpochs, PartitionLog
 from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
 from millstream.broker.platform.clock import ExpiryClock
@@ -50,7 +50,7 @@ class RemoteLogMaintenance:
         *,
         store: ObjectStore,
         requests: RemoteLogRequests,
-        copier: Copier,
+        uploader: Uploader,
         remote_log: Callable[[], RemoteLog],
         clock: ExpiryClock,
         check_interval_ms: int,
@@ -59,7 +59,7 @@ class RemoteLogMaintenance:
         self.leadership = leadership
         self._store = store
         self._requests = requests
-        self._copier = copier
+        self._uploader = uploader
         self._remote_log = remote_log
         self._clock = clock
         self._check_interval_ms = check_interval_ms
@@ -93,8 +93,8 @@ class RemoteLogMaintenance:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
         if remote_log.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
             return self._remove_leftovers
-        source = self._copier.next_segment(leadership, remote_log)
-        return None if source is None else partial(self._copier.copy, leadership, remote_log, source)
+        source = self._uploader.next_segment(leadership, remote_log)
+        return None if source is None else partial(self._uploader.upload, leadership, remote_log, source)
 
     async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
         partition = self.leadership.partition

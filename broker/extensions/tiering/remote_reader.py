@@ -105,9 +105,9 @@ class RemoteReader:
             log = self._log_of(partition)
             segment = log.find(offset)
             while segment is not None:
-                copy = self._segment_objects(partition, segment)
+                remote = self._segment_objects(partition, segment)
                 records, next_offset = await self._objects.read(
-                    copy,
+                    remote,
                     offset,
                     max_bytes,
                     min(end_offset, segment.end_offset),
@@ -186,13 +186,13 @@ class RemoteReader:
         return None
 
     async def _first_at_or_after(
-        self, copy: SegmentObjects, timestamp: int, start_offset: int
+        self, remote: SegmentObjects, timestamp: int, start_offset: int
     ) -> TimestampOffset | None:
-        older_until = (await self._objects.indexes(copy)).offset_before(timestamp)
-        position = await self._objects.position_of(copy, max(older_until, start_offset))
-        while position < copy.segment.size_bytes:
-            header, batch = await self._objects.batch_at(copy, position)
-            if header.base_offset >= copy.segment.end_offset:
+        older_until = (await self._objects.indexes(remote)).offset_before(timestamp)
+        position = await self._objects.position_of(remote, max(older_until, start_offset))
+        while position < remote.segment.size_bytes:
+            header, batch = await self._objects.batch_at(remote, position)
+            if header.base_offset >= remote.segment.end_offset:
                 return None
             if header.max_timestamp >= timestamp and header.record_count:
                 for record in read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX):
@@ -264,20 +264,20 @@ class RemoteHistory:
 
     async def up_to(self, segment: RemoteSegment) -> EarlierRecords:
         """Returns the state at the end of `segment`. Raises ObjectStoreError and CorruptionError."""
-        copy = self._objects_of(segment)
-        indexes = await self._objects.read_indexes(copy)
-        epochs = LeaderEpochs.decode(indexes.leader_epochs, copy.indexes_path)
+        remote = self._objects_of(segment)
+        indexes = await self._objects.read_indexes(remote)
+        epochs = LeaderEpochs.decode(indexes.leader_epochs, remote.indexes_path)
         epochs.truncate_from_end(segment.end_offset)
-        if await self._objects.position_of(copy, segment.end_offset) < segment.size_bytes:
-            producers = await self._replay(copy)
+        if await self._objects.position_of(remote, segment.end_offset) < segment.size_bytes:
+            producers = await self._replay(remote)
         elif indexes.producer_snapshot:
-            producers = await in_worker(ProducerStates.decode, indexes.producer_snapshot, copy.indexes_path)
+            producers = await in_worker(ProducerStates.decode, indexes.producer_snapshot, remote.indexes_path)
         else:
             producers = ProducerStates()
         return EarlierRecords(segment.end_offset, epochs, producers)
 
-    async def _replay(self, copy: SegmentObjects) -> ProducerStates:
-        segment = copy.segment
+    async def _replay(self, remote: SegmentObjects) -> ProducerStates:
+        segment = remote.segment
         previous = self._log.find(segment.start_offset - 1)
         if previous is None:
             # The records before this segment have expired, and their producers are forgotten.
@@ -286,7 +286,7 @@ class RemoteHistory:
             producers, offset = (await self.up_to(previous)).producers, segment.start_offset
         while offset < segment.end_offset:
             records, offset = await self._objects.read(
-                copy, offset, CHUNK_BYTES, segment.end_offset, at_least_one_batch=True
+                remote, offset, CHUNK_BYTES, segment.end_offset, at_least_one_batch=True
             )
             if not records:
                 break

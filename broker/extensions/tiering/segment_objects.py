@@ -105,69 +105,69 @@ class SegmentObjectReader:
         await self._indexes.close()
         await self._chunks.close()
 
-    async def indexes(self, copy: SegmentObjects) -> RemoteIndexes:
-        return await self._indexes.get((copy.indexes_path, copy.base_offset))
+    async def indexes(self, remote: SegmentObjects) -> RemoteIndexes:
+        return await self._indexes.get((remote.indexes_path, remote.base_offset))
 
-    async def read_indexes(self, copy: SegmentObjects) -> SegmentIndexes:
+    async def read_indexes(self, remote: SegmentObjects) -> SegmentIndexes:
         """Read what the cache does not keep: leader epochs and producers."""
-        return await self._read_indexes(copy.indexes_path)
+        return await self._read_indexes(remote.indexes_path)
 
-    def prefetch(self, copy: SegmentObjects) -> None:
+    def prefetch(self, remote: SegmentObjects) -> None:
         """Load the first chunk of a segment that a reader will soon begin."""
-        self._chunks.prefetch(self._chunk(copy, 0))
+        self._chunks.prefetch(self._chunk(remote, 0))
 
     async def read(
-        self, copy: SegmentObjects, offset: int, max_bytes: int, end_offset: int, *, at_least_one_batch: bool
+        self, remote: SegmentObjects, offset: int, max_bytes: int, end_offset: int, *, at_least_one_batch: bool
     ) -> tuple[bytes | memoryview, int]:
         """Returns whole batches from the one that contains `offset`, up to `end_offset`, and the next offset.
 
         If there is no batch at or after `offset`, the next offset is the end of the segment."""
-        position = await self.position_of(copy, offset)
-        left = copy.segment.size_bytes - position
+        position = await self.position_of(remote, offset)
+        left = remote.segment.size_bytes - position
         if not left:
-            return b"", copy.segment.end_offset
-        data = await self._read_bytes(copy, position, min(left, max(max_bytes, RECORD_BATCH_HEADER_SIZE)))
-        size, next_offset = whole_batches(data, end_offset, copy, position, min(len(data), max_bytes))
+            return b"", remote.segment.end_offset
+        data = await self._read_bytes(remote, position, min(left, max(max_bytes, RECORD_BATCH_HEADER_SIZE)))
+        size, next_offset = whole_batches(data, end_offset, remote, position, min(len(data), max_bytes))
         if not size:
             header = peek_batch_header(data)
             if not at_least_one_batch or header.next_offset > end_offset:
                 return b"", offset
             size, next_offset = header.size_bytes, header.next_offset
-            data = await self._read_bytes(copy, position, size)
-        self._remember(copy, next_offset, position + size)
-        self._read_ahead(copy, position + size)
+            data = await self._read_bytes(remote, position, size)
+        self._remember(remote, next_offset, position + size)
+        self._read_ahead(remote, position + size)
         # A view, unless it would keep much more data in memory than it shows.
         return data[:size] if size > self._chunk_bytes // 2 else bytes(data[:size]), next_offset
 
-    async def position_of(self, copy: SegmentObjects, offset: int) -> int:
+    async def position_of(self, remote: SegmentObjects, offset: int) -> int:
         """Returns the position of the first batch that ends at or after `offset`, or the size of the file."""
-        known = self._positions.get((copy.log_path, offset))
+        known = self._positions.get((remote.log_path, offset))
         if known is not None:
             return known
-        if offset <= copy.base_offset:
+        if offset <= remote.base_offset:
             return 0  # a consumer that comes from the segment before needs no index
-        position = (await self.indexes(copy)).position_before(offset)
-        while position < copy.segment.size_bytes:
-            window = await self._read_bytes(copy, position, min(SCAN_BYTES, copy.segment.size_bytes - position))
-            for at, header in _headers(window, copy, position):
+        position = (await self.indexes(remote)).position_before(offset)
+        while position < remote.segment.size_bytes:
+            window = await self._read_bytes(remote, position, min(SCAN_BYTES, remote.segment.size_bytes - position))
+            for at, header in _headers(window, remote, position):
                 if header.last_offset >= offset:
                     return position + at
                 end = at + header.size_bytes
             position += end
         return position
 
-    async def batch_at(self, copy: SegmentObjects, position: int) -> tuple[BatchHeader, memoryview]:
+    async def batch_at(self, remote: SegmentObjects, position: int) -> tuple[BatchHeader, memoryview]:
         """Returns the whole batch that begins at `position`."""
-        window = await self._read_bytes(copy, position, min(SCAN_BYTES, copy.segment.size_bytes - position))
-        _, header = next(_headers(window, copy, position))
-        return header, await self._read_bytes(copy, position, header.size_bytes)
+        window = await self._read_bytes(remote, position, min(SCAN_BYTES, remote.segment.size_bytes - position))
+        _, header = next(_headers(window, remote, position))
+        return header, await self._read_bytes(remote, position, header.size_bytes)
 
-    async def _read_bytes(self, copy: SegmentObjects, position: int, length: int) -> memoryview:
+    async def _read_bytes(self, remote: SegmentObjects, position: int, length: int) -> memoryview:
         end = position + length
-        if not length or end > copy.segment.size_bytes:
-            raise CorruptionError(f"{copy.log_path} is damaged: a batch at byte {position} has {length} bytes")
+        if not length or end > remote.segment.size_bytes:
+            raise CorruptionError(f"{remote.log_path} is damaged: a batch at byte {position} has {length} bytes")
         first, last = position // self._chunk_bytes, (end - 1) // self._chunk_bytes
-        wanted = [self._chunk(copy, number) for number in range(first, last + 1)]
+        wanted = [self._chunk(remote, number) for number in range(first, last + 1)]
         for chunk in wanted[1:]:
             self._chunks.prefetch(chunk)
         parts = []
@@ -176,22 +176,22 @@ class SegmentObjectReader:
             parts.append(memoryview(await self._chunks.get(chunk))[max(position - start, 0) : end - start])
         return parts[0] if len(parts) == 1 else memoryview(b"".join(parts))
 
-    def _remember(self, copy: SegmentObjects, offset: int, position: int) -> None:
-        self._positions[copy.log_path, offset] = position
+    def _remember(self, remote: SegmentObjects, offset: int, position: int) -> None:
+        self._positions[remote.log_path, offset] = position
         if len(self._positions) > POSITIONS_KEPT:
             self._positions.popitem(last=False)
 
-    def _read_ahead(self, copy: SegmentObjects, position: int) -> None:
+    def _read_ahead(self, remote: SegmentObjects, position: int) -> None:
         if self._chunks.pending_count >= LOADS_MAX:
             return
         first = position // self._chunk_bytes
-        last = (copy.segment.size_bytes - 1) // self._chunk_bytes
+        last = (remote.segment.size_bytes - 1) // self._chunk_bytes
         for number in range(first, min(first + CHUNKS_AHEAD, last + 1)):
-            self._chunks.prefetch(self._chunk(copy, number))
+            self._chunks.prefetch(self._chunk(remote, number))
 
-    def _chunk(self, copy: SegmentObjects, number: int) -> Chunk:
+    def _chunk(self, remote: SegmentObjects, number: int) -> Chunk:
         start = number * self._chunk_bytes
-        return copy.log_path, start, min(start + self._chunk_bytes, copy.segment.size_bytes)
+        return remote.log_path, start, min(start + self._chunk_bytes, remote.segment.size_bytes)
 
     async def _load_chunk(self, chunk: Chunk) -> bytes:
         path, start, end = chunk
@@ -226,7 +226,7 @@ def _size_of_indexes(indexes: RemoteIndexes) -> int:
     return indexes.size_bytes
 
 
-def _headers(window: memoryview, copy: SegmentObjects, position: int) -> Iterator[tuple[int, BatchHeader]]:
+def _headers(window: memoryview, remote: SegmentObjects, position: int) -> Iterator[tuple[int, BatchHeader]]:
     """Yields the headers of the batches in `window`, which begins at `position` of the file. There is at least one."""
     at = 0
     try:
@@ -235,7 +235,7 @@ def _headers(window: memoryview, copy: SegmentObjects, position: int) -> Iterato
             yield at, header
             at += header.size_bytes
     except KafkaError as error:
-        raise CorruptionError(f"{copy.log_path} is damaged at byte {position + at}: {error.message}") from error
+        raise CorruptionError(f"{remote.log_path} is damaged at byte {position + at}: {error.message}") from error
 
 
 class RemoteIndexes:

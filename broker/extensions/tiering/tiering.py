@@ -14,12 +14,12 @@ from random import Random
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
-from millstream.broker.extensions.tiering.copier import Copier, is_copied
 from millstream.broker.extensions.tiering.loading_cache import LoadLimit
 from millstream.broker.extensions.tiering.maintenance import DeletedTopics, RemoteLogMaintenance, shared_end_offset
 from millstream.broker.extensions.tiering.object_store import LOG, ObjectStore, ObjectStoreError, object_key
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
+from millstream.broker.extensions.tiering.uploader import Uploader, is_tiered
 from millstream.broker.metadata import (
     EMPTY_REMOTE_LOG,
     METADATA_VERSION,
@@ -64,8 +64,8 @@ class Tiering:
         self._clock = clock
         self._publisher = publisher
         self._partitions = partitions
-        self._copier = Copier(store, requests, config=config, clock=clock, rng=rng)
-        self.counts = self._copier.counts
+        self._uploader = Uploader(store, requests, config=config, clock=clock, rng=rng)
+        self.counts = self._uploader.counts
         self.reader = RemoteReader(store, config=config, remote_log_of=self.remote_log_of)
         self._limit = LoadLimit(lambda: config().remote_log_manager_copier_thread_pool_size)
         self._deleted_topics = DeletedTopics(store, requests, node_id=node_id, publisher=publisher)
@@ -101,7 +101,7 @@ class Tiering:
 
     def remote_end_offset(self, partition: Partition) -> int | None:
         """Retention may delete local segments up to this offset. None if the partition is not tiered."""
-        if not is_copied(partition):
+        if not is_tiered(partition):
             return None
         if not self._has_remote_segments:
             return 0
@@ -119,7 +119,7 @@ class Tiering:
         The metadata has the new start of the log. A later leader therefore knows it, whatever its own log has. It also
         applies to the first remote segment, which may not be in the metadata yet. Raises KafkaError."""
         level = finalized(self._publisher.image)[METADATA_VERSION]
-        may_have_remote_segments = is_copied(partition) and level >= TIERED_STORAGE_MIN_LEVEL
+        may_have_remote_segments = is_tiered(partition) and level >= TIERED_STORAGE_MIN_LEVEL
         if self.remote_log_of(partition) is EMPTY_REMOTE_LOG and not may_have_remote_segments:
             return False
         await self._requests.send(Leadership(partition, partition.leader_epoch), RemoteChange.MOVE_START, offset=offset)
@@ -191,7 +191,7 @@ class Tiering:
                 Leadership(partition, partition.leader_epoch),
                 store=self._store,
                 requests=self._requests,
-                copier=self._copier,
+                uploader=self._uploader,
                 remote_log=lambda: self.remote_log_of(partition),
                 clock=self._clock,
                 check_interval_ms=self._config().remote_log_manager_task_interval_ms,

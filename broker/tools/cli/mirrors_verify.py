@@ -11,7 +11,7 @@ import typer
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.mirrors import MirrorStatus, copied_topics, describe_mirrors, promoted_ends, sent_copies
+from millstream.broker.client.mirrors import MirrorStatus, describe_mirrors, mirrored_topics, promoted_ends, sent_topics
 from millstream.broker.tools.cli.mirrors_create import connection_settings
 from millstream.broker.tools.cli.mirrors_options import (
     BootstrapServer,
@@ -107,7 +107,7 @@ def _compare(
         raise ClientError(f"from here, {status.bootstrap_servers} leads to another cluster than for the nodes")
     step = -1 if settings.mirror_direction == "out" else 1
     source, target = (other, own)[::step]
-    names = [name for name in _originals(status, settings, source, target) if matches(settings.copy_name(name))]
+    names = [name for name in _originals(status, settings, source, target) if matches(settings.target_name(name))]
     if not names:
         raise ClientError("no topic of the source matches, so there is nothing to compare")
     promoted = promoted_ends(topic for topic in status.topics if matches(topic.name))
@@ -125,15 +125,15 @@ def _compare(
 
 def _originals(status: MirrorStatus, settings: MirrorSettings, source: Client, target: Client) -> list[str]:
     """The topics of the source that must be mirrored: not those that came from the other side."""
-    copies, target_id = copied_topics(source) or {}, target.metadata([]).cluster_id
+    copies, target_id = mirrored_topics(source) or {}, target.metadata([]).cluster_id
     if settings.mirror_direction == "out":
         left_out = set(copies)
     else:
         left_out = {name for name, origin in copies.items() if origin == target_id}
-        left_out |= sent_copies(describe_mirrors(target), status.source_cluster_id)
+        left_out |= sent_topics(describe_mirrors(target), status.source_cluster_id)
         left_out -= {settings.source_name(topic.name) for topic in status.topics}
     names = [topic.name or "" for topic in source.retry(lambda: source.metadata(None)).topics if not topic.is_internal]
-    found = {name for name in names if settings.copies_topic(name)} - left_out
+    found = {name for name in names if settings.includes_topic(name)} - left_out
     return sorted(found | _copied_from(status, settings))
 
 

@@ -8,8 +8,8 @@ import pytest
 from millstream.broker.config import load_config
 from millstream.broker.controller.mirrors import (
     EPOCH_STEP,
+    AddMirroredTopics,
     Change,
-    CopyTopics,
     PartitionReport,
     Refusals,
     RemoveMirror,
@@ -77,7 +77,7 @@ class Cluster:
 def cluster() -> Cluster:
     cluster = Cluster()
     cluster.decide(MIRROR)
-    cluster.decide(CopyTopics("main", [ORDERS]))
+    cluster.decide(AddMirroredTopics("main", [ORDERS]))
     return cluster
 
 
@@ -88,19 +88,19 @@ def test_copy_gets_the_id_and_higher_leader_epochs_of_its_source(cluster: Cluste
 
 
 def test_copy_gets_another_id_when_that_of_its_source_is_used(cluster: Cluster) -> None:
-    cluster.decide(CopyTopics("main", [SourceTopic("payments", SOURCE_ID, [0])]))
+    cluster.decide(AddMirroredTopics("main", [SourceTopic("payments", SOURCE_ID, [0])]))
     assert cluster.image.topics_by_name["payments"].topic_id == FRESH_ID
 
 
 def test_topic_that_exists_is_only_replaced_on_request(cluster: Cluster) -> None:
     cluster.decide(SetMirror("other", "elsewhere", {}, is_new=True))
-    refusals = cluster.decide(CopyTopics("other", [ORDERS]))
+    refusals = cluster.decide(AddMirroredTopics("other", [ORDERS]))
     assert "the mirror main copies a topic with this name" in refusals["orders"]
 
 
 def test_topic_of_the_schema_registry_is_not_copied_while_that_runs(cluster: Cluster) -> None:
     config = load_config(environ={}, settings=["schema.registry.enable=true"])
-    change = CopyTopics("main", [SourceTopic("_schemas", b"p" * 16, [0])])
+    change = AddMirroredTopics("main", [SourceTopic("_schemas", b"p" * 16, [0])])
     records, refusals = decide_mirror_change(cluster.image, config, change, make_uuid=lambda: FRESH_ID)
     assert (records, "--schema-registry" in refusals["_schemas"]) == ([], True)
 
@@ -109,13 +109,13 @@ def test_copy_keeps_all_records_until_it_has_the_retention_of_its_source(cluster
     assert cluster.image.topic_configs("orders") == {"retention.ms": "-1", "retention.bytes": "-1"}
     settings = {"bootstrap.servers": "h:1", "topic.properties.exclude": "retention.ms,segment.*"}
     cluster.decide(SetMirror("other", "elsewhere", settings, is_new=True))
-    cluster.decide(CopyTopics("other", [SourceTopic("payments", b"p" * 16, [0])]))
+    cluster.decide(AddMirroredTopics("other", [SourceTopic("payments", b"p" * 16, [0])]))
     assert cluster.image.topic_configs("payments") == {"retention.bytes": "-1"}
 
 
 def test_topic_of_another_origin_is_never_replaced(cluster: Cluster) -> None:
     cluster.replay(TopicRecord("payments", FRESH_ID), PartitionRecord(FRESH_ID, 0, [1], [1], 1))
-    refusals = cluster.decide(CopyTopics("main", [SourceTopic("payments", b"p" * 16, [0])], existing=True))
+    refusals = cluster.decide(AddMirroredTopics("main", [SourceTopic("payments", b"p" * 16, [0])], existing=True))
     assert "neither is a copy of the other" in refusals["payments"]
 
 
@@ -126,7 +126,7 @@ def test_topic_that_becomes_a_copy_again_has_no_end_yet(cluster: Cluster) -> Non
         cluster.report(partition, stopping)
         cluster.report(partition, msgspec.structs.replace(stopping, state=MirrorState.STOPPED))
     cluster.decide(SetMirror("back", "elsewhere", {}, is_new=True))
-    assert not cluster.decide(CopyTopics("back", [ORDERS], existing=True))
+    assert not cluster.decide(AddMirroredTopics("back", [ORDERS], existing=True))
     assert cluster.state() is MirrorState.LOG_TRUNCATION
     assert cluster.image.mirror_topics[SOURCE_ID].partition(0).end_offset == -1
 
@@ -205,7 +205,7 @@ def test_copy_that_was_deleted_gets_another_id(cluster: Cluster) -> None:
     """A broker that was away could otherwise add its former records to the new copy."""
     cluster.replay(RemoveTopicRecord(SOURCE_ID))
     assert not cluster.decide(SetMirror("main", "source", {"bootstrap.servers": "h:2"}, is_new=False))
-    assert not cluster.decide(CopyTopics("main", [ORDERS]))
+    assert not cluster.decide(AddMirroredTopics("main", [ORDERS]))
     assert cluster.image.topics_by_name["orders"].topic_id == FRESH_ID
     assert cluster.image.mirror_topics[FRESH_ID].source_topic_id == SOURCE_ID
 

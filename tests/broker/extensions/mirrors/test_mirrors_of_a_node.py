@@ -22,19 +22,19 @@ from millstream.broker.client.mirrors import DescribeMirrors, Totals
 from millstream.broker.cluster import ControllerChannel
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.mirrors import (
+    AddMirroredTopics,
     Change,
-    CopyTopics,
     RemoveMirror,
     SetMirror,
     SetTopicState,
     SourceTopic,
     decide_mirror_change,
 )
-from millstream.broker.extensions.mirrors.attention import COPIES_PER_STEP
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition
-from millstream.broker.extensions.mirrors.copy_states import CopyStates
+from millstream.broker.extensions.mirrors.attention import PARTITIONS_PER_STEP
 from millstream.broker.extensions.mirrors.link import Link
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
+from millstream.broker.extensions.mirrors.partition_states import PartitionStates
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.source import Source
 from millstream.broker.extensions.mirrors.status import describe
@@ -73,7 +73,7 @@ async def create_copies(node: DataNode, partitions: int = 2) -> None:
     settings = {"bootstrap.servers": f"127.0.0.1:{free_ports(1)[0]}", "fetch.backoff.ms": "60000"}
     topics = [SourceTopic(f"orders-{number}", bytes([number + 1]) * 16, [0] * partitions) for number in range(5)]
     await change(node, SetMirror("main", "", settings, is_new=True))
-    await change(node, CopyTopics("main", topics))
+    await change(node, AddMirroredTopics("main", topics))
 
 
 async def settled(link: Link) -> None:
@@ -110,7 +110,7 @@ def test_commits_of_other_clients_do_not_sync_copied_records(node: DataNode) -> 
     node.services.logs._new_creation_id = lambda: 1  # large records are then written once, as in every node
     partition = node.create("copied")
     node.partitions.write_large_once(lambda: nullcontext(True))
-    copy = CopiedPartition(partition, partition.leader_epoch, node.partitions)
+    copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)
     records = build_batch([Record(0, 1, None, bytes(300_000))], base_offset=0)
 
     async def append() -> None:
@@ -139,7 +139,7 @@ def test_status_ends_where_the_copy_is_durable(node: DataNode) -> None:
         absent: Any = None
         await create_copies(node, partitions=1)
         mirrors = Mirrors(node.services, absent, absent)
-        copy = next(iter(mirrors.links["main"].copies.values()))
+        copy = next(iter(mirrors.links["main"].mirrored_partitions.values()))
         copy.append(memoryview(build_batch([Record(0, 1, None, b"value")], base_offset=0)))
         assert await end_offset(mirrors) == 0
         copy.journal()
@@ -155,7 +155,7 @@ def test_status_ends_where_the_copy_is_durable(node: DataNode) -> None:
 
 def test_copy_goes_on_when_the_disk_has_space_again(node: DataNode) -> None:
     partition = node.create("copied")
-    copy = CopiedPartition(partition, partition.leader_epoch, node.partitions)
+    copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)
 
     async def append(offset: int) -> None:
         copy.append(memoryview(build_batch([Record(offset, 1, None, b"value")], base_offset=offset)))
@@ -172,7 +172,7 @@ def test_copy_goes_on_when_the_disk_has_space_again(node: DataNode) -> None:
 def test_copy_has_no_gap_when_the_disk_refuses_a_new_segment(node: DataNode) -> None:
     """The log then drops what the journal lacks. Later records were fetched already."""
     partition = node.create("copied")
-    copy = CopiedPartition(partition, partition.leader_epoch, node.partitions)
+    copy = MirroredPartition(partition, partition.leader_epoch, node.partitions)
 
     async def append(offset: int) -> None:
         copy.append(memoryview(build_batch([Record(offset, 1, None, b"value")], base_offset=offset)))
@@ -218,7 +218,7 @@ def test_failure_of_many_copies_does_not_look_at_all_of_them_for_each(node: Data
             await settled(mirrors.links["main"])
         finally:
             sys.setprofile(None)
-        assert {copy.failures for copy in mirrors.links["main"].copies.values()} == {1}
+        assert {copy.failures for copy in mirrors.links["main"].mirrored_partitions.values()} == {1}
         await mirrors.stop()
 
     run(node, scenario())
@@ -232,7 +232,7 @@ def test_promotion_of_many_copies_serves_other_clients_in_between(node: DataNode
 
     def count(frame: FrameType, event: str, argument: object) -> None:
         nonlocal examined
-        examined += event == "call" and frame.f_code is CopyStates.state_of.__code__
+        examined += event == "call" and frame.f_code is PartitionStates.state_of.__code__
 
     async def scenario() -> None:
         nonlocal examined, most
@@ -255,7 +255,7 @@ def test_promotion_of_many_copies_serves_other_clients_in_between(node: DataNode
     run(node, scenario())
     node.committer.stop()
     assert not any(partition.mirror for partition in node.partitions)
-    assert 0 < most <= 2 * COPIES_PER_STEP
+    assert 0 < most <= 2 * PARTITIONS_PER_STEP
 
 
 def test_source_that_is_away_for_days_costs_neither_memory_nor_log(
@@ -268,7 +268,7 @@ def test_source_that_is_away_for_days_costs_neither_memory_nor_log(
         await create_copies(node)
         mirrors = Mirrors(node.services, absent, absent)
         link = mirrors.links["main"]
-        copies, tasks = list(link.copies.values()), set()
+        copies, tasks = list(link.mirrored_partitions.values()), set()
         for attempt in range(1, 200):
             await settled(link)
             assert {copy.failures for copy in copies} == {attempt}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from millstream.broker.extensions.mirrors.outgoing_records import CopiedBatch, Run, committed_batches
+from millstream.broker.extensions.mirrors.outgoing_records import OutgoingBatch, Run, committed_batches
 from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
 from millstream.protocol.records import (
     Compression,
@@ -28,7 +28,7 @@ def batch(first: int, count: int, *, size: int = 10, **arguments: object) -> byt
     return build_batch(records, base_offset=first, **arguments)  # type: ignore[arg-type]
 
 
-def written(copied: CopiedBatch) -> list[Record]:
+def written(copied: OutgoingBatch) -> list[Record]:
     data, count = copied.encode(7, 1, 100)
     header = read_batch_header(data)
     verify_crc(data, 0, header)

@@ -89,7 +89,7 @@ def test_subjects_of_topics_also_have_the_names_of_the_copies() -> None:
     source.register("others-value", '"int"')
     skipped: list[tuple[str, str, str]] = []
     for _ in range(2):
-        also_as = topic_subjects(settings, settings.copies_topic)
+        also_as = topic_subjects(settings, settings.includes_topic)
         copy_schemas(source, target, lambda *what: skipped.append(what), may_begin=lambda: True, also_as=also_as)
     assert not skipped
     renamed = {("east.orders-value", *rest) for subject, *rest in source.schemas if subject == "orders-value"}

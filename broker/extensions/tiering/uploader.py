@@ -38,7 +38,7 @@ PART_BYTES = 1024 * 1024
 
 
 @dataclass(slots=True)
-class CopyCounts:
+class UploadCounts:
     """What this broker has copied since it started, by topic."""
 
     bytes: Counter[str] = field(default_factory=Counter)
@@ -46,7 +46,7 @@ class CopyCounts:
     errors: Counter[str] = field(default_factory=Counter)
 
 
-class CopyRate:
+class UploadRate:
     """Limits the bytes per second of all uploads together."""
 
     def __init__(self, bytes_per_second: Callable[[], int], clock: Clock) -> None:
@@ -63,7 +63,7 @@ class CopyRate:
             await asyncio.sleep((begins_ms - now_ms) / 1000)  # enforces the rate; nothing depends on when it ends
 
 
-class Copier:
+class Uploader:
     def __init__(
         self,
         store: ObjectStore,
@@ -77,14 +77,14 @@ class Copier:
         self._requests = requests
         self._clock = clock
         self._rng = rng
-        self._rate = CopyRate(lambda: config().remote_log_manager_copy_max_bytes_per_second, clock)
-        self.counts = CopyCounts()
+        self._rate = UploadRate(lambda: config().remote_log_manager_copy_max_bytes_per_second, clock)
+        self.counts = UploadCounts()
 
     def next_segment(self, leadership: Leadership, remote_log: RemoteLog) -> SegmentSource | None:
         """The segment to copy now. None if there is none."""
         partition = leadership.partition
         log = partition.log
-        if not is_copied(partition) or log.failure or log.active.base_offset <= remote_log.end_offset:
+        if not is_tiered(partition) or log.failure or log.active.base_offset <= remote_log.end_offset:
             return None
         for source in closed_segments(
             log, max(remote_log.end_offset, log.log_start_offset), partition.last_stable_offset
@@ -92,7 +92,7 @@ class Copier:
             return source if not source.segment.damage and is_due(source, log.config, self._clock.now_ms()) else None
         return None
 
-    async def copy(self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource) -> None:
+    async def upload(self, leadership: Leadership, remote_log: RemoteLog, source: SegmentSource) -> None:
         """Check a closed segment, and upload it as a remote segment unless it is damaged.
 
         Raises KafkaError, ObjectStoreError or StorageError."""
@@ -147,9 +147,9 @@ class Copier:
             self.counts.bytes[topic] += length
 
 
-def is_copied(partition: Partition) -> bool:
+def is_tiered(partition: Partition) -> bool:
     """Whether new segments are copied. As in Kafka, internal topics are not: coordinators load them from the disk."""
-    return partition.log.config.is_copied and not is_internal(partition.topic)
+    return partition.log.config.is_tiered and not is_internal(partition.topic)
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:

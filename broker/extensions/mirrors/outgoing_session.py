@@ -1,7 +1,7 @@
 """One connection of an outgoing mirror: reads the table of offsets, then copies until an error.
 
 Between the rounds of records (`outgoing_rounds.py`), it looks for new topics, and copies their settings. After an
-error, the next `OutgoingCopy` begins with what the table has.
+error, the next `OutgoingSession` begins with what the table has.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ LOOK_AGAIN_S = 5.0
 IDLE_S = 0.1
 
 
-class OutgoingCopy:
+class OutgoingSession:
     def __init__(
         self,
         name: str,
@@ -133,17 +133,17 @@ class OutgoingCopy:
         image, settings = self._image(), self._settings
         send_schemas(self._name, settings, image, self._own, skip, self._is_stopped.is_set)
         topics = {topic.name: topic for topic in sent_topics(settings, image)}
-        for copy in image.mirror_topics.values():
-            name = image.topics_by_id[copy.topic_id].name if copy.topic_id in image.topics_by_id else ""
-            if name and name not in topics and not is_internal(name) and settings.copies_topic(name):
-                skip("topic", name, f"it is itself a copy, of the mirror {copy.mirror}")
+        for mirrored in image.mirror_topics.values():
+            name = image.topics_by_id[mirrored.topic_id].name if mirrored.topic_id in image.topics_by_id else ""
+            if name and name not in topics and not is_internal(name) and settings.includes_topic(name):
+                skip("topic", name, f"it is itself a copy, of the mirror {mirrored.mirror}")
         for one, sent in list(self.partitions.items()):
             if one[0] not in topics or uuid_text(topics[one[0]].topic_id) != sent.offsets.topic_id:
                 del self.partitions[one]  # the topic was deleted here
-        existing = partition_counts(self._target, list(map(settings.copy_name, topics)))
+        existing = partition_counts(self._target, list(map(settings.target_name, topics)))
         prepared = {}
         for name, configs in describe_topics_configs(self._own, sorted(topics)).items():
-            topic, there = topics[name], settings.copy_name(name)
+            topic, there = topics[name], settings.target_name(name)
             try:
                 if there not in existing:
                     prepare_topic(self._target, there, len(topic.partitions), None, first_settings(configs, settings))
@@ -214,13 +214,13 @@ class OutgoingCopy:
     def _copied_end(self, topic: TopicImage, index: int) -> int:
         """Up to which offset a mirror has copied the partition from the target. Negative if none says so."""
         image = self._image()
-        copy, mirror = image.mirror_topics.get(topic.topic_id), image.mirrors.get(self._name)
-        if copy is None or mirror is None or copy.mirror not in image.mirrors:
+        mirrored, mirror = image.mirror_topics.get(topic.topic_id), image.mirrors.get(self._name)
+        if mirrored is None or mirror is None or mirrored.mirror not in image.mirrors:
             return -1
-        origin = image.mirrors[copy.mirror]
+        origin = image.mirrors[mirrored.mirror]
         has_prefix = any(each.settings.get(PREFIX) for each in (origin, mirror))
         is_from_target = origin.source_cluster_id == mirror.source_cluster_id and not has_prefix
-        return copy.partition(index).end_offset if is_from_target else -1
+        return mirrored.partition(index).end_offset if is_from_target else -1
 
     def _led(self, partitions: Sequence[TopicPartition], skip: Skip) -> list[TopicPartition]:
         """The partitions that are not copied yet, and have a leader on both sides.
@@ -241,7 +241,7 @@ class OutgoingCopy:
         return {one: sent.offsets.snapshot() for one, sent in self.partitions.items()}
 
     def _at_target(self, partition: TopicPartition) -> TopicPartition:
-        return self._settings.copy_name(partition[0]), partition[1]
+        return self._settings.target_name(partition[0]), partition[1]
 
 
 def _is_led(image: MetadataImage, partition: TopicPartition) -> bool:

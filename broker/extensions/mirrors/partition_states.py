@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 import msgspec
 
 from millstream.broker.controller.mirrors import Change, PartitionReport, Refusals, SetTopicState
-from millstream.broker.extensions.mirrors.copied_partition import CopiedPartition, with_event
+from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition, with_event
 from millstream.broker.metadata import (
     MetadataPublisher,
     MirrorEventKind,
@@ -43,7 +43,7 @@ REPORTS_MAX = 20
 Report = Callable[[Change], Awaitable[Refusals]]
 
 
-class CopyStates:
+class PartitionStates:
     """All coroutines raise KafkaError or StorageError."""
 
     def __init__(self, mirror: str, node_id: int, publisher: MetadataPublisher, clock: Clock, report: Report) -> None:
@@ -54,23 +54,23 @@ class CopyStates:
         self._report = report
         self._reports = asyncio.Semaphore(REPORTS_MAX)
 
-    def topic_of(self, copy: CopiedPartition) -> MirrorTopic | None:
-        topic = self._publisher.image.mirror_topics.get(copy.partition.topic_id)
+    def topic_of(self, mirrored: MirroredPartition) -> MirrorTopic | None:
+        topic = self._publisher.image.mirror_topics.get(mirrored.partition.topic_id)
         return topic if topic is not None and topic.mirror == self._mirror else None
 
-    def state_of(self, copy: CopiedPartition) -> MirrorState:
-        topic = self.topic_of(copy)
-        return MirrorState.UNKNOWN if topic is None else topic.state_of(copy.partition.index)
+    def state_of(self, mirrored: MirroredPartition) -> MirrorState:
+        topic = self.topic_of(mirrored)
+        return MirrorState.UNKNOWN if topic is None else topic.state_of(mirrored.partition.index)
 
-    def _status(self, copy: CopiedPartition) -> MirrorPartition:
-        topic = self.topic_of(copy)
-        return MirrorPartition() if topic is None else topic.partition(copy.partition.index)
+    def _status(self, mirrored: MirroredPartition) -> MirrorPartition:
+        topic = self.topic_of(mirrored)
+        return MirrorPartition() if topic is None else topic.partition(mirrored.partition.index)
 
     # --- reports ----------------------------------------------------------------------------------------------------
 
     async def _send(
         self,
-        copy: CopiedPartition,
+        mirrored: MirroredPartition,
         status: MirrorPartition | None = None,
         *,
         source_epoch: int = -1,
@@ -78,9 +78,9 @@ class CopyStates:
     ) -> None:
         report = PartitionReport(
             broker_id=self._node_id,
-            topic_id=copy.partition.topic_id,
-            partition=copy.partition.index,
-            leader_epoch=copy.leader_epoch,
+            topic_id=mirrored.partition.topic_id,
+            partition=mirrored.partition.index,
+            leader_epoch=mirrored.leader_epoch,
             status=status,
             source_epoch=source_epoch,
             accepts_loss=accepts_loss,
@@ -88,79 +88,83 @@ class CopyStates:
         async with self._reports:
             await self._report(report)
 
-    async def stay_above(self, copy: CopiedPartition, source_epoch: int) -> None:
+    async def stay_above(self, mirrored: MirroredPartition, source_epoch: int) -> None:
         """Report the source's leader epoch to the controller. The leader epoch here must be higher."""
-        await self._send(copy, source_epoch=source_epoch)
+        await self._send(mirrored, source_epoch=source_epoch)
 
-    async def send_news(self, copy: CopiedPartition) -> None:
+    async def send_news(self, mirrored: MirroredPartition) -> None:
         """Report what happened to the copy, and that it has the source's history again."""
-        status, events = self._status(copy), list(copy.events)
+        status, events = self._status(mirrored), list(mirrored.events)
         for event in events:
             status = with_event(status, *event, self._clock.now_ms())
-        if self.state_of(copy) is MirrorState.LOG_TRUNCATION and copy.is_aligned:
+        if self.state_of(mirrored) is MirrorState.LOG_TRUNCATION and mirrored.is_aligned:
             status = msgspec.structs.replace(status, state=MirrorState.MIRRORING)
-        await self._send(copy, status)
-        del copy.events[: len(events)]
+        await self._send(mirrored, status)
+        del mirrored.events[: len(events)]
 
     async def fail_topic(self, topic: MirrorTopic, reason: str) -> None:
         await self._report(SetTopicState(self._mirror, [topic.topic_id], MirrorState.FAILED, reason))
 
     # --- when the histories differ ----------------------------------------------------------------------------------
 
-    async def differs(self, copy: CopiedPartition) -> None:
+    async def differs(self, mirrored: MirroredPartition) -> None:
         """Fail the topic, because the source has other records at the same offsets.
 
         Cutting them off is not safe: other replicas could not find out which of theirs are the former ones."""
-        topic = self.topic_of(copy)
+        topic = self.topic_of(mirrored)
         if topic is not None:
-            is_same_topic = any(topic.source_topic_id) or self.state_of(copy) is MirrorState.LOG_TRUNCATION
+            is_same_topic = any(topic.source_topic_id) or self.state_of(mirrored) is MirrorState.LOG_TRUNCATION
             await self.fail_topic(topic, OTHER_RECORDS if is_same_topic else CREATED_AGAIN)
 
-    async def lost_at_source(self, copy: CopiedPartition, offset: int, *, accepts_loss: bool) -> None:
+    async def lost_at_source(self, mirrored: MirroredPartition, offset: int, *, accepts_loss: bool) -> None:
         """Handle records from `offset` on that the source does not have: cut them off if that is allowed, or else
         fail."""
-        if accepts_loss or self.state_of(copy) is MirrorState.LOG_TRUNCATION:
-            await self._cut(copy, offset)
+        if accepts_loss or self.state_of(mirrored) is MirrorState.LOG_TRUNCATION:
+            await self._cut(mirrored, offset)
             return
-        count = copy.end_offset - offset
+        count = mirrored.end_offset - offset
         reason = (
             f"the source has lost the {count} records from offset {offset} on, and this copy has them. Readers may "
             f"have seen them. If the source gets them back, the copy goes on. If not, `millstream mirrors recover "
             f"{self._mirror}` deletes them here, and `failover` keeps them"
         )
-        await self._send(copy, msgspec.structs.replace(self._status(copy), state=MirrorState.FAILED, reason=reason))
+        await self._send(
+            mirrored, msgspec.structs.replace(self._status(mirrored), state=MirrorState.FAILED, reason=reason)
+        )
 
-    async def _cut(self, copy: CopiedPartition, offset: int) -> None:
+    async def _cut(self, mirrored: MirroredPartition, offset: int) -> None:
         """Cut off the records from `offset` on, or first ask the controller to allow that.
 
         The other replicas accept the loss of committed records only in a leader epoch that says so."""
-        log = copy.partition.log
+        log = mirrored.partition.log
         if log.config.compact:
             # Compaction may have removed older values of keys whose newest ones are cut off. So copy all of it again.
             offset = log.log_start_offset
-        assigned = self._publisher.image.topics_by_id[copy.partition.topic_id].partitions[copy.partition.index]
-        if assigned.unclean_leader_epoch == copy.leader_epoch:
-            copy.cut(offset)
+        assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
+        if assigned.unclean_leader_epoch == mirrored.leader_epoch:
+            mirrored.cut(offset)
             return
-        status = with_event(self._status(copy), MirrorEventKind.CUT, offset, copy.end_offset, self._clock.now_ms())
-        await self._send(copy, status, accepts_loss=True)
+        status = with_event(
+            self._status(mirrored), MirrorEventKind.CUT, offset, mirrored.end_offset, self._clock.now_ms()
+        )
+        await self._send(mirrored, status, accepts_loss=True)
 
-    async def skip_to(self, copy: CopiedPartition, offset: int) -> None:
+    async def skip_to(self, mirrored: MirroredPartition, offset: int) -> None:
         """The copy has no records that the source still has. Continue at its first batch."""
-        if copy.events:
-            await self.send_news(copy)
-        copy.restart(offset)
+        if mirrored.events:
+            await self.send_news(mirrored)
+        mirrored.restart(offset)
 
     # --- the end of a copy ------------------------------------------------------------------------------------------
 
-    async def finish(self, copy: CopiedPartition) -> None:
+    async def finish(self, mirrored: MirroredPartition) -> None:
         """Make the copy an ordinary partition, in two leader epochs: the records of the second are not the source's."""
-        status = self._status(copy)
+        status = self._status(mirrored)
         if status.end_offset < 0:
-            await copy.committed()
-            epoch = copy.copied_epoch
-            stopping = {"state": MirrorState.STOPPING, "end_offset": copy.end_offset, "leader_epoch": epoch}
-            await self._send(copy, msgspec.structs.replace(status, **stopping))
+            await mirrored.committed()
+            epoch = mirrored.mirrored_epoch
+            stopping = {"state": MirrorState.STOPPING, "end_offset": mirrored.end_offset, "leader_epoch": epoch}
+            await self._send(mirrored, msgspec.structs.replace(status, **stopping))
         else:
-            await copy.end_transactions(self._clock.now_ms())
-            await self._send(copy, msgspec.structs.replace(status, state=MirrorState.STOPPED))
+            await mirrored.end_transactions(self._clock.now_ms())
+            await self._send(mirrored, msgspec.structs.replace(status, state=MirrorState.STOPPED))

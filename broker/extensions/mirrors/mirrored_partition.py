@@ -53,7 +53,7 @@ class Progress:
     advanced_s: float = field(default_factory=lambda: time.monotonic())
 
 
-class CopiedPartition:
+class MirroredPartition:
     def __init__(self, partition: Partition, leader_epoch: int, partitions: PartitionTable) -> None:
         self.partition = partition
         self.leader_epoch = leader_epoch
@@ -117,7 +117,7 @@ class CopiedPartition:
         return self.partition.log.log_start_offset == self.end_offset
 
     @property
-    def copied_epoch(self) -> int:
+    def mirrored_epoch(self) -> int:
         """The source's leader epoch of the last record. -1 for an empty copy."""
         return self.partition.log.leader_epochs.epoch_of(self.end_offset - 1)
 
