@@ -8,7 +8,7 @@ import pytest
 
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_configs
-from millstream.broker.client.mirrors import MirrorStatus, describe_mirror
+from millstream.broker.client.mirrors import MirrorStatus, describe_mirror, describe_mirrors
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.config_numbers import ResourceType
 from support.mirrors import QUICK, connected
@@ -53,6 +53,15 @@ class Commands:
 
         wait_until(is_synced)
         return said[-1]
+
+
+def delete_mirrors(bootstrap: str) -> None:
+    """For the end of a test with a shared node: every mirror that is left refreshes several times a second."""
+    with connected(bootstrap) as client:
+        names = [each.name for each in describe_mirrors(client)]
+    for name in names:
+        for command in ("failover", "delete"):
+            run(["mirrors", command, name, "-b", bootstrap])
 
 
 def values(bootstrap: str, topic: str, partition: int = 0) -> list[Any]:

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 from confluent_kafka import Message, TopicPartition
+from support.mirrors.commands import delete_mirrors
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.waiting import wait_until
@@ -31,6 +32,12 @@ def here(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 def there(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     with BrokerProcess(tmp_path_factory.mktemp("there")) as node:
         yield node
+
+
+@pytest.fixture(autouse=True)
+def without_earlier_mirrors(here: BrokerProcess) -> Iterator[None]:
+    yield
+    delete_mirrors(here.bootstrap)
 
 
 def send(name: str, here: BrokerProcess, there: BrokerProcess) -> None:

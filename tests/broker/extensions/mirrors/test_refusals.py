@@ -11,7 +11,7 @@ from contextlib import contextmanager
 
 import pytest
 from support.mirrors import connected
-from support.mirrors.commands import Commands, setting, values
+from support.mirrors.commands import Commands, delete_mirrors, setting, values
 from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
@@ -63,6 +63,12 @@ def mirror(request, here, capfd):
     yield commands
     commands.run("failover")
     assert not commands.run("delete")[0]
+
+
+@pytest.fixture(autouse=True)
+def without_earlier_mirrors(here):
+    yield
+    delete_mirrors(here)
 
 
 def numbers(first, end):

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from confluent_kafka import TopicPartition
+from support.mirrors.commands import delete_mirrors
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.processes.ports import free_ports
@@ -46,6 +47,12 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
 def target(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     with BrokerProcess(tmp_path_factory.mktemp("target"), WITH_ACLS) as node:
         yield node
+
+
+@pytest.fixture(autouse=True)
+def without_earlier_mirrors(target: BrokerProcess) -> Iterator[None]:
+    yield
+    delete_mirrors(target.bootstrap)
 
 
 class Mirror:
