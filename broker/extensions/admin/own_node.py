@@ -11,7 +11,7 @@ from typing import TypeVar
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.handlers import APIS
 from millstream.broker.network import PeerConnection, PeerUnreachable, PeerVersions
-from millstream.broker.request import Deferred, RequestContext, internal_session
+from millstream.broker.request import Deferred, RequestContext, Session, internal_session
 from millstream.broker.services import Services
 from millstream.broker.services.calls import answer
 from millstream.broker.services.end_offsets import Connect
@@ -28,15 +28,18 @@ def connect_to_any(services: Services) -> Connect:
 
 
 def _connect(services: Services, node_id: int, client_id: str) -> PeerConnection:
-    return OwnNode(services, client_id) if node_id == services.node_id else services.connect(node_id, client_id)
+    if node_id == services.node_id:
+        return OwnNode(services, internal_session(node_id))
+    return services.connect(node_id, client_id)
 
 
 class OwnNode(PeerConnection):
-    """Passes the requests to their handlers."""
+    """Passes the requests to their handlers, as those of `session`."""
 
-    def __init__(self, services: Services, client_id: str) -> None:
-        super().__init__(lambda: None, client_id=client_id, loop=asyncio.get_running_loop())
+    def __init__(self, services: Services, session: Session) -> None:
+        super().__init__(lambda: None, client_id=session.client_id, loop=asyncio.get_running_loop())
         self._services = services
+        self._session = session
 
     @property
     def versions(self) -> PeerVersions:
@@ -66,7 +69,7 @@ class OwnNode(PeerConnection):
         key = request.__schema__.api
         assert key is not None
         api = APIS[key]
-        context = RequestContext(key, min(version, api.max_version), 0, internal_session(self._services.node_id))
+        context = RequestContext(key, min(version, api.max_version), 0, self._session)
         response = await answer(api, self._services, context, request)
         if not isinstance(response, Deferred):
             return response

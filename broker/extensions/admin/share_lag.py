@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
@@ -24,16 +24,13 @@ DESCRIBE_OFFSETS_VERSION = 1
 GROUPS_MAX = 200
 
 
-def with_offsets(
-    group: GroupOffsets, topics: Iterable[DescribeShareGroupOffsetsResponseTopic], may_see: Callable[[str], bool]
-) -> GroupOffsets:
-    """The group with the offsets of a response, except those of topics that `may_see` refuses."""
+def with_offsets(group: GroupOffsets, topics: Iterable[DescribeShareGroupOffsetsResponseTopic]) -> GroupOffsets:
+    """The group with the offsets of a response."""
     starts, unfinished = {}, {}
     unread: dict[TopicPartition, int | None] = {}
     for topic in topics:
-        is_visible = may_see(topic.topic_name)
         for each in topic.partitions:
-            if not is_visible or each.error_code:
+            if each.error_code:
                 continue
             key = topic.topic_name, each.partition_index
             if each.start_offset < 0:
@@ -62,6 +59,4 @@ async def add_share_offsets(groups: Sequence[GroupOffsets], services: Services) 
     except TimeoutError:
         return list(groups)
     topics = {group.group_id: group.topics for group in response.groups}
-    return [
-        with_offsets(each, topics.get(each.group_id, ()), lambda _: True) if each.is_shared else each for each in groups
-    ]
+    return [with_offsets(each, topics.get(each.group_id, ())) if each.is_shared else each for each in groups]

@@ -41,6 +41,7 @@ from millstream.broker.extensions.console.access.access import change_quota, cha
 from millstream.broker.extensions.console.access.permissions import change_permission, create_acl, delete_acl
 from millstream.broker.extensions.console.cluster.moves_page import change_limit, move_partitions
 from millstream.broker.extensions.console.cluster.node_details import change_node_setting
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_actions import delete_group, forget_topic, reset
 from millstream.broker.extensions.console.groups.queue_page import pause_queue
 from millstream.broker.extensions.console.messages.sending import copy_message, line_encoders, send_message
@@ -50,14 +51,8 @@ from millstream.broker.extensions.console.rendering.html import address
 from millstream.broker.extensions.console.schemas.subject_page import change_subject, register
 from millstream.broker.extensions.console.topics.record_deletion import delete_records
 from millstream.broker.extensions.console.topics.settings import change_setting
-from millstream.broker.extensions.console.topics.topic_actions import (
-    add_partitions,
-    create_topic,
-    delete_topic,
-)
-from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.extensions.console.topics.topic_actions import add_partitions, create_topic, delete_topic
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import ALTER_CLUSTER
 from millstream.protocol.config_numbers import ResourceType
 
 ACCESS = {
@@ -79,7 +74,7 @@ async def change(
     """Make the change that a POST request asks for.
 
     Returns the address of the page that shows the result. Raises HttpError."""
-    connect, groups, ask_registry = pages.connect, pages.groups, pages.ask_registry
+    groups = pages.groups
     match path:
         case ["topics"]:
             return address("topics", await create_topic(visitor, form))
@@ -90,7 +85,7 @@ async def change(
             return address("nodes", node_id) + "#settings"
         case ["groups", name, "offsets"]:
             group, _ = await groups.find(visitor, name)
-            await reset(visitor, group, form, connect)
+            await reset(visitor, group, form)
             return address("groups", name)
         case ["groups", name, "pause"]:
             await pause_queue(visitor, name, form)
@@ -100,18 +95,16 @@ async def change(
             return address("groups", name, "queue")
         case ["groups", name, "forget"]:
             group, _ = await groups.find(visitor, name)
-            await forget_topic(visitor, group, form, connect)
+            await forget_topic(visitor, group, form)
             return address("groups", name)
         case ["groups", name, "delete"]:
             group, _ = await groups.find(visitor, name)
-            await delete_group(visitor, group, form, connect)
+            await delete_group(visitor, group, form)
             return "/groups"
         case ["connect", cluster]:
-            visitor.require(ALTER_CLUSTER)
-            return address("connect", cluster, await pages.connect_clusters.create(cluster, form))
+            return address("connect", cluster, await visitor.connectors_to_change().create(cluster, form))
         case ["connect", cluster, name]:
-            visitor.require(ALTER_CLUSTER)
-            await pages.connect_clusters.change(cluster, name, form)
+            await visitor.connectors_to_change().change(cluster, name, form)
             return "/connect" if form.get("action") == "delete" else address("connect", cluster, name)
         case ["mirrors", name]:
             await change_mirror(visitor, name, form)
@@ -120,13 +113,12 @@ async def change(
             await move_partitions(visitor, form, pages.move_limits)
             return "/moves"
         case ["moves", "limit"]:
-            visitor.require(ALTER_CLUSTER)
             await change_limit(visitor, form, pages.move_limits, pages.slices)
             return "/moves"
         case ["schemas"]:
-            return address("schemas", await register(visitor, form, ask_registry))
+            return address("schemas", await register(visitor, form))
         case ["schemas", subject, what]:
-            await change_subject(visitor, subject, what, form, ask_registry)
+            await change_subject(visitor, subject, what, form)
             return "/schemas" if what == "delete" else address("schemas", subject)
         case ["access", *what] if tuple(what) in ACCESS:
             await ACCESS[tuple(what)](visitor, form)
@@ -135,7 +127,7 @@ async def change(
 
 
 async def _change_topic(name: str, what: str, form: Mapping[str, str], visitor: Visitor, pages: Pages) -> str:
-    topic, connect = pages.topic_image(name, visitor), pages.connect
+    topic = pages.topic_image(name, visitor)
     match what:
         case "partitions":
             await add_partitions(visitor, topic, form)
@@ -144,22 +136,22 @@ async def _change_topic(name: str, what: str, form: Mapping[str, str], visitor: 
             await change_setting(visitor, ResourceType.TOPIC, topic.name, form)
             return address("topics", name) + "#settings"
         case "messages":
-            partition, offset = await send_message(visitor, topic, form, connect, pages.ask_registry)
+            partition, offset = await send_message(visitor, topic, form)
             return address("topics", name, partition=partition, offset=offset, count=1) + "#messages"
         case "lines":
-            encoders = await line_encoders(visitor, form, pages.ask_registry)
+            encoders = await line_encoders(visitor, form)
             await pages.line_sender.send(visitor, topic, form, encoders)
             return address("topics", name) + "#messages"
         case "copies":
-            to, partition, offset = await copy_message(visitor, topic, form, connect)
+            to, partition, offset = await copy_message(visitor, topic, form)
             return address("topics", to, partition=partition, offset=offset, count=1) + "#messages"
         case "duplicate":
-            return address("topics", await pages.copies.begin(visitor, topic, form))
+            return address("topics", await pages.duplicates.begin(visitor, topic, form))
         case "stop-copying":
-            pages.copies.stop_copy(visitor, name)
+            pages.duplicates.stop_filling(visitor, name)
             return address("topics", name)
         case "deletion":
-            await delete_records(visitor, topic, form, connect)
+            await delete_records(visitor, topic, form)
             return address("topics", name)
         case "delete":
             await delete_topic(visitor, topic, form)

@@ -27,6 +27,7 @@
 | /moves/plan | preview of new moves: `topic`, `replicas`, `nodes`; or `drain`: a node |
 | /search | what has the letters `q` in its name |
 | /access | users, ACLs and quotas |
+| /access/acl | what changes without an ACL: its fields |
 | /assets/... | stylesheet, script and icon |
 
 GET requests change nothing. `actions.py` has the changes, which are POST requests with the fields of a form.
@@ -45,19 +46,18 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 
-from millstream.broker.extensions.admin.console_access import needs_login
 from millstream.broker.extensions.console.actions import change
+from millstream.broker.extensions.console.gateway.gateway import Gateway
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.downloads import FILES
 from millstream.broker.extensions.console.messages.tail import follow
 from millstream.broker.extensions.console.pages import Found, Pages
 from millstream.broker.extensions.console.parameters import message_query
 from millstream.broker.extensions.console.rendering.html import Html
 from millstream.broker.extensions.console.rendering.layout import error_page
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
 from millstream.broker.security import READ_TOPIC
-from millstream.broker.services.http_logins import HttpLogins
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.admin.sources import MetricsSources
@@ -85,9 +85,8 @@ HEADERS = {
 
 class Console:
     def __init__(self, sources: MetricsSources) -> None:
-        self._services = sources.services
-        self._logins = HttpLogins(sources.services, "console", is_needed=needs_login(sources.services.config))
-        self._pages = Pages(sources)
+        self._gateway = Gateway(sources)
+        self._pages = Pages(self._gateway)
         self._followers = 0
 
     def stop(self) -> None:
@@ -101,7 +100,7 @@ class Console:
             # Assets need no login, because the page that asks for one needs them.
             if path[0] == "assets" and request.method != "POST":
                 return _asset("/".join(path[1:]))
-            visitor = await self._visitor(request)
+            visitor = await self._gateway.log_in(request)
             if request.method == "POST":
                 return await self._change(path, request, visitor, wants_json=wants_json)
             if path[0] == "topics" and path[2:] == ["events"]:
@@ -121,9 +120,6 @@ class Console:
             )
         # A page with many long messages takes longer than other clients should wait.
         return await asyncio.to_thread(_json if wants_json else _page, found)
-
-    async def _visitor(self, request: HttpRequest) -> Visitor:
-        return Visitor(self._services, await self._logins.session(request))
 
     async def _download(self, topic: TopicImage, request: HttpRequest, visitor: Visitor) -> HttpResponse:
         visitor.require(READ_TOPIC, topic.name)
@@ -155,10 +151,9 @@ class Console:
 
             None if the topic or the user was deleted, or if the visitor may not read it any more."""
             try:
-                (await self._visitor(request)).require(READ_TOPIC, name)
+                return (await self._gateway.log_in(request)).view.topic_with_id(topic.topic_id, READ_TOPIC)
             except HttpError:
                 return None
-            return self._services.metadata.image.topics_by_id.get(topic.topic_id)
 
         async def events() -> AsyncIterator[bytes]:
             self._followers += 1
@@ -166,7 +161,7 @@ class Console:
                 async for event in follow(
                     find_topic,
                     query,
-                    self._pages.connect,
+                    visitor.connect,
                     request.has_client_left,
                     self._pages.schemas,
                     visitor.quota_wait_ms,

@@ -19,6 +19,8 @@ from millstream.broker.client.mirrors import (
     TopicStatus,
     Totals,
 )
+from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
@@ -34,13 +36,11 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
     text_field,
 )
-from millstream.broker.extensions.console.topics.topic_actions import require_name
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.metadata.mirrors import MirrorState
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
 from millstream.broker.text import count_text
-from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.internal import MirrorsRequest
 
 ACTIONS = {
     "pause": "Pause copying",
@@ -83,8 +83,7 @@ class MirrorPlan:
 async def mirror_list(visitor: Visitor, name: str = "", skip: int = 0) -> list[MirrorStatus]:
     """All mirrors with their totals, or the one with this name and its partitions from number `skip` on. Raises
     HttpError."""
-    visitor.require(DESCRIBE_CLUSTER)
-    existing = visitor.services.metadata.image.mirrors
+    existing = visitor.view.whole(DESCRIBE_CLUSTER).mirrors
     if name and name not in existing:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no mirror {name}")
     if not existing:
@@ -119,15 +118,12 @@ def _change(name: str, parameters: Mapping[str, str], *, dry_run: bool) -> Chang
 
 
 async def _carry_out(visitor: Visitor, change: ChangeTopics) -> Outcome:
-    visitor.require(ALTER_CLUSTER)
     return msgspec.json.decode(await _command(visitor, change), type=Outcome)
 
 
 async def _command(visitor: Visitor, command: Command) -> bytes:
-    try:
-        return await visitor.services.mirrors(msgspec.json.encode(command))
-    except KafkaError as error:
-        raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
+    response = await visitor.call(MirrorsRequest(command=msgspec.json.encode(command)))
+    return bytes(response.result)
 
 
 def mirrors_page(mirrors: Sequence[MirrorStatus]) -> Html:

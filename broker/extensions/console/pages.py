@@ -10,33 +10,26 @@ from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from millstream.broker.extensions.admin.group_metrics import LagReader
-from millstream.broker.extensions.admin.own_node import connect_to_any
-from millstream.broker.extensions.admin.page_slices import PageSlices
 from millstream.broker.extensions.console.access.access import access_view
 from millstream.broker.extensions.console.access.access_page import access_page, acl_page
 from millstream.broker.extensions.console.access.permissions import acl_details
-from millstream.broker.extensions.console.cluster.cluster_views import (
-    Overview,
-    node_views,
-    overview,
-    topic_details,
-    topic_list,
-)
+from millstream.broker.extensions.console.cluster.cluster_views import topic_details, topic_list
 from millstream.broker.extensions.console.cluster.move_limits import MoveLimits
 from millstream.broker.extensions.console.cluster.moves_page import moves_page, plan_moves, running_moves
 from millstream.broker.extensions.console.cluster.moves_page import plan_page as move_plan_page
 from millstream.broker.extensions.console.cluster.node_details import node_details, node_page
-from millstream.broker.extensions.console.cluster.overview import TrafficHistory, overview_page
-from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
+from millstream.broker.extensions.console.cluster.overview import overview_page
 from millstream.broker.extensions.console.connect.connect_pages import connect_page, connector_page, creation_page
+from millstream.broker.extensions.console.gateway.gateway import Gateway
+from millstream.broker.extensions.console.gateway.totals import Overview
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_actions import Target, plan_reset
 from millstream.broker.extensions.console.groups.group_pages import TARGETS, group_page, groups_page, reset_page
 from millstream.broker.extensions.console.groups.group_views import GroupReader, HighestLags
 from millstream.broker.extensions.console.groups.queue_page import Redriver, queue_page, queue_view
 from millstream.broker.extensions.console.messages.line_sending import LineSender
 from millstream.broker.extensions.console.messages.messages import MessageQuery, Messages, read_messages
-from millstream.broker.extensions.console.messages.sending import REGISTRY_TIMEOUT_S, new_message, sending_page
+from millstream.broker.extensions.console.messages.sending import new_message, sending_page
 from millstream.broker.extensions.console.mirror_pages import (
     MirrorList,
     mirror_list,
@@ -58,22 +51,17 @@ from millstream.broker.extensions.console.rendering.layout import as_sentence, e
 from millstream.broker.extensions.console.schemas.schemas_page import schemas_page, subject_list
 from millstream.broker.extensions.console.schemas.subject_page import subject_page, subject_versions
 from millstream.broker.extensions.console.search import search, search_page
-from millstream.broker.extensions.console.topics.partition_logs import LogReader
+from millstream.broker.extensions.console.topics.duplicates import Duplicates
 from millstream.broker.extensions.console.topics.record_deletion import deletion_page, plan_deletion
-from millstream.broker.extensions.console.topics.topic_copies import TopicCopies
 from millstream.broker.extensions.console.topics.topic_pages import topic_groups_page, topic_page, topics_page
 from millstream.broker.extensions.console.transactions import transaction_list, transactions_page
-from millstream.broker.extensions.console.visitor import Visitor
-from millstream.broker.extensions.schemas.value_decoding import SchemaCache
-from millstream.broker.metadata import SCHEMAS, TopicImage
+from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, READ_TOPIC
+from millstream.broker.security import READ_TOPIC
 from millstream.protocol.errors import KafkaError
 
 if TYPE_CHECKING:
     from _typeshed import DataclassInstance
-
-    from millstream.broker.extensions.admin.sources import MetricsSources
 
 # Pages that read messages at the same time. Others wait.
 READERS_MAX = 4
@@ -118,23 +106,16 @@ class Visit:
 
 
 class Pages:
-    def __init__(self, sources: MetricsSources) -> None:
-        self.services = sources.services
-        self.connect = connect_to_any(sources.services)
-        self.can_change = sources.services.config.admin_console_changes_enable
-        self.ask_registry = sources.ask_registry
-        self.schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S)
-        self.connect_clusters = ConnectClusters(self.services.config.connect_url)
-        self.copies = TopicCopies(self.services, self.connect)
-        self.redriver = Redriver(self.services, self.schemas)
-        self.slices = PageSlices()
-        self.move_limits = MoveLimits(self.services, self.slices)
-        self.line_sender = LineSender(self.services)
-        self._logs = LogReader(self.services, self.connect, self.slices)
-        self.groups = GroupReader(self.connect, self.slices, LagReader(self.services, self.connect, self.slices))
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self.can_change, self.slices, self.schemas = gateway.can_change, gateway.slices, gateway.schemas
+        self.duplicates = Duplicates()
+        self.redriver = Redriver(gateway.dead_letters, self.schemas)
+        self.move_limits = MoveLimits(self.slices)
+        self.line_sender = LineSender()
+        self.groups = GroupReader(self.slices, gateway.lags)
         self._readers = asyncio.Semaphore(READERS_MAX)
         self._last: _Overview | None = None
-        self._traffic = TrafficHistory(self.services, sources.appended, sources.meter.commits)
         # The function for each first part of the path. It returns None if there is no such page.
         self._sections: dict[str, Callable[[Visit], Awaitable[Found | None]]] = {
             "": self._find_overview,
@@ -151,8 +132,8 @@ class Pages:
         }
 
     def stop(self) -> None:
-        self._traffic.stop()
-        self.copies.stop()
+        self._gateway.traffic.stop()
+        self.duplicates.stop()
         self.move_limits.stop()
 
     async def find(
@@ -170,7 +151,7 @@ class Pages:
         if visit.rest:
             return None
         totals, behind = await self._overview(visit.visitor)
-        traffic = self._traffic.visit()
+        traffic = self._gateway.traffic.visit()
         if traffic and traffic[-1].sync_ms > SLOW_SYNC_MS:
             totals.problems.append(f"Producers wait {traffic[-1].sync_ms:.0f} ms for each sync to disk.")
         return Found([totals, behind], partial(overview_page, totals, traffic, behind))
@@ -179,10 +160,10 @@ class Pages:
         if len(visit.rest) != 1:
             return None
         [number] = visit.rest
-        nodes = [each for each in await self.slices.run(node_views(self.services)) if str(each.node_id) == number]
+        nodes = [each for each in await self._gateway.totals.nodes() if str(each.node_id) == number]
         if not nodes:
             raise HttpError(HTTPStatus.NOT_FOUND, f"there is no node {number}")
-        details = await node_details(visit.visitor, nodes[0], self.connect, self.slices)
+        details = await node_details(visit.visitor, nodes[0], self.slices)
         return Found([details], partial(node_page, details, can_change=self.can_change))
 
     async def _find_topic(self, visit: Visit) -> Found | None:
@@ -190,19 +171,19 @@ class Pages:
         match visit.rest:
             case []:
                 wanted = topic_query(query)
-                topics = await topic_list(visitor, wanted, self._logs, self.slices)
+                topics = await topic_list(visitor, wanted, self._gateway.logs, self.slices)
                 return Found([topics], partial(topics_page, topics, wanted, can_change=self.can_change))
             case [name]:
                 return await self._topic(self.topic_image(name, visitor), visit)
             case [name, "send"]:
                 topic = self.topic_image(name, visitor)
-                message = await new_message(visitor, topic, query, self.connect, self.ask_registry, self.schemas)
+                message = await new_message(visitor, topic, query, self.schemas)
                 return Found([message], partial(sending_page, message))
             case [name, "groups"]:
                 readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
                 return Found([readers], partial(topic_groups_page, name, readers))
             case [name, "deletion"]:
-                plan = await plan_deletion(visitor, self.topic_image(name, visitor), query, self.connect)
+                plan = await plan_deletion(visitor, self.topic_image(name, visitor), query)
                 return Found([plan], partial(deletion_page, plan))
         return None
 
@@ -219,7 +200,7 @@ class Pages:
                 return Found([group], partial(group_page, group, found, history, can_change=self.can_change))
             case [name, "queue"]:
                 group, _ = await self.groups.find(visitor, name)
-                queue = await queue_view(visitor, group, self.connect, self.redriver)
+                queue = await queue_view(visitor, group, self.redriver)
                 return Found([queue], partial(queue_page, queue, can_change=self.can_change))
             case [name, "reset"]:
                 return await self._reset(name, query, visitor)
@@ -229,32 +210,32 @@ class Pages:
         if visit.rest:
             return None
         text = visit.query.get("filter", "")
-        transactions = await transaction_list(visit.visitor, self.connect, text)
+        transactions = await transaction_list(visit.visitor, text)
         return Found([transactions], partial(transactions_page, transactions, text))
 
     async def _find_schema(self, visit: Visit) -> Found | None:
-        visit.visitor.require(READ_TOPIC, SCHEMAS)
+        ask = visit.visitor.registry_to_read()
         match visit.rest:
             case []:
                 text = visit.query.get("filter", "")
-                subjects = await subject_list(self.ask_registry, text)
+                subjects = await subject_list(ask, text)
                 return Found([subjects], partial(schemas_page, subjects, text, can_change=self.can_change))
             case [subject]:
-                versions = await subject_versions(self.ask_registry, subject, visit.query)
+                versions = await subject_versions(ask, subject, visit.query)
                 return Found([versions], partial(subject_page, versions, can_change=self.can_change))
         return None
 
     async def _find_connector(self, visit: Visit) -> Found | None:
-        visit.visitor.require(DESCRIBE_CLUSTER)
+        clusters = visit.visitor.connectors_to_read()
         match visit.rest:
             case []:
-                connectors = await self.connect_clusters.read()
+                connectors = await clusters.read()
                 return Found([connectors], partial(connect_page, connectors, can_change=self.can_change))
             case [cluster]:
-                choices = await self.connect_clusters.choices(cluster, visit.query.get("class", ""))
+                choices = await clusters.choices(cluster, visit.query.get("class", ""))
                 return Found([choices], partial(creation_page, choices))
             case [cluster, name]:
-                connector = await self.connect_clusters.find(cluster, name)
+                connector = await clusters.find(cluster, name)
                 return Found([connector], partial(connector_page, connector, can_change=self.can_change))
         return None
 
@@ -279,7 +260,7 @@ class Pages:
                 moves = await running_moves(visit.visitor, self.slices)
                 return Found([moves], partial(moves_page, moves, can_change=self.can_change))
             case ["plan"]:
-                planned = await plan_moves(visit.visitor, visit.query, self._logs, self.slices)
+                planned = await plan_moves(visit.visitor, visit.query, self._gateway.logs, self.slices)
                 return Found([planned], partial(move_plan_page, planned))
         return None
 
@@ -287,7 +268,7 @@ class Pages:
         if visit.rest:
             return None
         text = visit.query.get("q", "")
-        matches = await search(visit.visitor, text, self.slices, self.connect, self.ask_registry, self.connect_clusters)
+        matches = await search(visit.visitor, text, self.slices)
         return Found([matches], partial(search_page, matches, text))
 
     async def _find_access(self, visit: Visit) -> Found | None:
@@ -306,7 +287,7 @@ class Pages:
         if self._last is None or now_s > self._last.ends_s or visitor.principal != self._last.principal:
             notes: list[str] = []
             totals, behind = await asyncio.gather(
-                overview(visitor, self._logs, self.slices, self.connect), self.groups.highest_lags(visitor, notes)
+                self._gateway.totals.overview(visitor), self.groups.highest_lags(visitor, notes)
             )
             totals.problems += notes
             lasts_s = OVERVIEW_AGE_S if totals.partitions > LARGE_CLUSTER else 0
@@ -315,8 +296,7 @@ class Pages:
         return dataclasses.replace(totals, problems=[*totals.problems]), self._last.behind
 
     def topic_image(self, name: str, visitor: Visitor) -> TopicImage:
-        visitor.require(DESCRIBE_TOPIC, name)
-        topic = self.services.metadata.image.topic(name)
+        topic = visitor.view.topic(name)
         if topic is None:
             raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
         return topic
@@ -338,9 +318,9 @@ class Pages:
                 return Messages(notes=[as_sentence(str(error))])
 
         details, messages = await asyncio.gather(
-            topic_details(visitor, topic, self._logs, self.slices), messages_found()
+            topic_details(visitor, topic, self._gateway.logs, self.slices), messages_found()
         )
-        details = dataclasses.replace(details, copying=self.copies.progress(topic))
+        details = dataclasses.replace(details, copying=self.duplicates.progress(topic))
         time = visit.query.get("time", "")
         page = partial(topic_page, details, messages, query, time=time, can_change=self.can_change)
         return Found([details, messages], page, next(iter(refusals), None))
@@ -352,7 +332,7 @@ class Pages:
         async with self._readers:
             try:
                 return await read_messages(
-                    topic, query, self.connect, has_client_left, self.schemas, visitor.quota_wait_ms
+                    topic, query, visitor.connect, has_client_left, self.schemas, visitor.quota_wait_ms
                 )
             except KafkaError as error:  # the regular expression is invalid or takes too long
                 raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
@@ -366,7 +346,7 @@ class Pages:
         if number is None and target in (Target.TIME, Target.OFFSET):
             raise HttpError(HTTPStatus.BAD_REQUEST, f"{target} is missing")
         topics = [query["topic"]] if query.get("topic") else sorted({each.topic for each in group.partitions})
-        plan = await plan_reset(visitor, group, topics, target, number or 0, self.connect)
+        plan = await plan_reset(visitor, group, topics, target, number or 0)
         if reason := unused_field(query, "to", target, TARGETS):
             # People must correct the form. Scripts may send all fields, so they get the plan with a note.
             plan.notes.append(as_sentence(reason))

@@ -9,18 +9,15 @@ from dataclasses import dataclass
 from heapq import nsmallest
 
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
+from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.groups.group_views import group_names
-from millstream.broker.extensions.console.nodes import active_nodes, ask_nodes
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import page
-from millstream.broker.extensions.console.visitor import Visitor
-from millstream.broker.extensions.schemas.value_schemas import AskRegistry
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_TOPIC
-from millstream.broker.services.end_offsets import Connect
+from millstream.broker.security import DESCRIBE_CLUSTER, READ_TOPIC
 from millstream.protocol.messages.scram import DescribeUserScramCredentialsRequest
 
 MATCHES_PER_KIND = 6
@@ -44,9 +41,7 @@ class Matches:
     notes: list[str]
 
 
-async def search(
-    visitor: Visitor, text: str, slices: Slices, connect: Connect, ask: AskRegistry | None, clusters: ConnectClusters
-) -> Matches:
+async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
     """What the visitor may see, and has these letters in its name in this order."""
     text = text[:TEXT_CHARACTERS_MAX]
     if not text.strip():
@@ -54,21 +49,22 @@ async def search(
     notes: list[str] = []
 
     async def topics() -> list[Match]:
-        names = visitor.services.metadata.image.topics_by_name
-        found = await slices.run(_best(names, text, lambda name: visitor.may(DESCRIBE_TOPIC, name)))
+        names = (topic.name for topic in await slices.run(visitor.view.topics()))
+        found = await slices.run(_best(names, text))
         return [Match("topic", name, address("topics", name)) for name in found]
 
     async def groups() -> list[Match]:
         async def ask_node(node_id: int, peer: PeerConnection) -> list[str]:
             return await group_names(visitor, node_id, peer)
 
-        of_nodes = await ask_nodes(active_nodes(visitor.services), connect, ask_node, "Groups", notes, TIMEOUT_S)
+        of_nodes = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask_node, "Groups", notes, TIMEOUT_S)
         names = [name for found in of_nodes for name in found]
-        found = await slices.run(_best(names, text, lambda name: visitor.may(DESCRIBE_GROUP, name)))
+        found = await slices.run(_best(names, text))
         return [Match("group", name, address("groups", name)) for name in found]
 
     async def schemas() -> list[Match]:
-        if ask is None or not visitor.may(READ_TOPIC, SCHEMAS):
+        ask = visitor.registry_to_read() if visitor.may(READ_TOPIC, SCHEMAS) else None
+        if ask is None:
             return []
         found = await slices.run(_best(await ask("/subjects", "") or [], text))
         return [Match("schema", name, address("schemas", name)) for name in found]
@@ -85,7 +81,7 @@ async def search(
         if not visitor.may(DESCRIBE_CLUSTER):
             return []
         clusters_of: dict[str, list[str]] = {}
-        for cluster, names in (await clusters.names(notes, TIMEOUT_S)).items():
+        for cluster, names in (await visitor.connectors_to_read().names(notes, TIMEOUT_S)).items():
             for name in names:
                 clusters_of.setdefault(name, []).append(cluster)
         found = await slices.run(_best(clusters_of, text))
@@ -113,7 +109,7 @@ async def search(
     return Matches([match for matches in found for match in matches], notes)
 
 
-def _best(names: Iterable[str], text: str, is_visible: Callable[[str], bool] = lambda _: True) -> Steps[list[str]]:
+def _best(names: Iterable[str], text: str) -> Steps[list[str]]:
     """Names that begin with the text come first, then those with a word that does, then those that contain it.
 
     Phones add a space after a word. So names without the spaces around the text are found, too, after the others."""
@@ -124,7 +120,7 @@ def _best(names: Iterable[str], text: str, is_visible: Callable[[str], bool] = l
     for name in names:
         yield
         lower = name.lower()
-        if not _has_letters(lower, wanted) or not is_visible(name):
+        if not _has_letters(lower, wanted):
             continue
         rank = 0 if lower.startswith(wanted) else 1 if word.search(lower) else 2 if wanted in lower else 3
         found.append((typed not in lower, rank, len(name), name))

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.message_section import time_text
-from millstream.broker.extensions.console.nodes import active_nodes, ask_nodes
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import UNKNOWN, filter_field, found_line, page, table
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.network import PeerConnection
-from millstream.broker.security import DESCRIBE_TOPIC, DESCRIBE_TRANSACTIONAL_ID
-from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol.messages.transaction_states import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
@@ -50,7 +49,7 @@ class TransactionList:
     notes: list[str] = field(default_factory=list)
 
 
-async def transaction_list(visitor: Visitor, connect: Connect, text: str) -> TransactionList:
+async def transaction_list(visitor: Visitor, text: str) -> TransactionList:
     """The transactional ids that contain `text`, in any case."""
     result = TransactionList()
 
@@ -59,21 +58,19 @@ async def transaction_list(visitor: Visitor, connect: Connect, text: str) -> Tra
             ListTransactionsRequest(), ListTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS
         )
         ids = [each.transactional_id for each in listed.transaction_states]
-        ids = [each for each in ids if text.lower() in each.lower()]
-        ids = sorted(each for each in ids if visitor.may(DESCRIBE_TRANSACTIONAL_ID, each))
+        ids = sorted(each for each in ids if text.lower() in each.lower())
         if len(ids) > IDS_MAX:
             result.notes.append(f"Node {node_id} has {len(ids):,} such ids. The first {IDS_MAX} are shown.")
         request = DescribeTransactionsRequest(transactional_ids=ids[:IDS_MAX])
         described = await peer.send(request, DescribeTransactionsResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
-        return [_view(visitor, each, node_id) for each in described.transaction_states if not each.error_code]
+        return [_view(each, node_id) for each in described.transaction_states if not each.error_code]
 
-    found = await ask_nodes(active_nodes(visitor.services), connect, ask, "The transactions", result.notes)
+    found = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The transactions", result.notes)
     result.transactions = sorted((each for views in found for each in views), key=lambda each: each.transactional_id)
     return result
 
 
-def _view(visitor: Visitor, state: TransactionState, node_id: int) -> TransactionView:
-    topics = [topic for topic in state.topics if visitor.may(DESCRIBE_TOPIC, topic.topic)]
+def _view(state: TransactionState, node_id: int) -> TransactionView:
     return TransactionView(
         transactional_id=state.transactional_id,
         coordinator=node_id,
@@ -82,7 +79,7 @@ def _view(visitor: Visitor, state: TransactionState, node_id: int) -> Transactio
         producer_epoch=state.producer_epoch,
         timeout_ms=state.transaction_timeout_ms,
         started_ms=state.transaction_start_time_ms if state.transaction_state in OPEN_STATES else None,
-        partitions=[f"{topic.topic}-{partition}" for topic in topics for partition in topic.partitions],
+        partitions=[f"{topic.topic}-{partition}" for topic in state.topics for partition in topic.partitions],
     )
 
 

@@ -9,16 +9,10 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from millstream.broker.extensions.console.access.permissions import AclView, all_acls, required
-from millstream.broker.extensions.console.topics.topic_actions import require_name
-from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import (
-    ITERATIONS_MIN,
-    SALT_BYTES,
-    SCRAM_MECHANISMS,
-    QuotaKey,
-    salt_password,
-)
+from millstream.broker.security import ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, QuotaKey, salt_password
 from millstream.protocol.messages.quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasRequestEntryData,
@@ -69,7 +63,7 @@ class AccessView:
 
 
 async def access_view(visitor: Visitor) -> AccessView:
-    view = AccessView(visitor.services.authorizer is not None)
+    view = AccessView(visitor.view.has_authorizer)
     names = {number: name for name, number in SCRAM_MECHANISMS.items()}
     for name, load in (("users", _users), ("acls", _acls), ("quotas", _quotas)):
         try:

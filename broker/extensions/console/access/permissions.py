@@ -10,7 +10,6 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from millstream.broker.client.acls import EVERYTHING, MATCH, create_request, describe_request, only
-from millstream.broker.config import parse_super_users
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.access.permission_loss import changes_without
 from millstream.broker.extensions.console.access.permission_sentences import (
@@ -18,25 +17,19 @@ from millstream.broker.extensions.console.access.permission_sentences import (
     require_possible_topic,
     sentence_of,
 )
-from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import (
     DESCRIBE_CLUSTER,
     Acl,
     AclEffect,
     AclFilter,
-    AuditLog,
-    Authorizer,
     Operation,
     PatternType,
     Resource,
     word_of,
 )
-from millstream.protocol.messages.acls import (
-    AclDescription,
-    DeleteAclsRequest,
-    DescribeAclsResource,
-)
+from millstream.protocol.messages.acls import AclDescription, DeleteAclsRequest, DescribeAclsResource
 
 READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
 
@@ -101,37 +94,27 @@ def _acl_view(acl: Acl) -> AclView:
 
 async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
     """The entry with these fields, and what changes without it. Raises HttpError."""
-    visitor.require(DESCRIBE_CLUSTER)
-    services = visitor.services
-    acl, acls = _acl_of(form), services.metadata.image.acls
-    if services.authorizer is None or acl not in acls:
+    image = visitor.view.whole(DESCRIBE_CLUSTER)
+    acl, acls = _acl_of(form), image.acls
+    if not visitor.view.has_authorizer or acl not in acls:
         raise HttpError(HTTPStatus.NOT_FOUND, "there is no such permission any more")
-    before, after = [
-        Authorizer(
-            AuditLog(services.clock),
-            super_users=parse_super_users(services.config.super_users),
-            allow_if_no_acl=services.config.allow_everyone_if_no_acl_found,
-        )
-        for _ in range(2)
-    ]
-    topics = services.metadata.image.topics_by_name
+    before, after = visitor.view.new_authorizer(), visitor.view.new_authorizer()
 
     def compare() -> list[str]:
         before.update(acls)
         after.update(acls - {acl})
-        return changes_without(acl, before, after, topics)
+        return changes_without(acl, before, after, image.topics_by_name)
 
     return AclDetails(_acl_view(acl), await asyncio.to_thread(compare))
 
 
 def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]:
     """Who may read and write the topic, as sentences. None if the visitor may not see it, or if nothing is checked."""
-    services = visitor.services
-    if services.authorizer is None or not visitor.may(DESCRIBE_CLUSTER):
+    if not visitor.view.has_authorizer or not visitor.may(DESCRIBE_CLUSTER):
         return None
     affecting = AclFilter(resource=Resource.TOPIC, pattern=MATCH, name=name)
     found = []
-    for acl in services.metadata.image.acls:
+    for acl in visitor.view.whole(DESCRIBE_CLUSTER).acls:
         if acl.operation in READ_OR_WRITE and affecting.matches(acl):
             found.append(sentence_of(acl))
         yield

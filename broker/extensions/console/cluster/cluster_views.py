@@ -1,69 +1,28 @@
-"""What the pages about nodes and topics show. Each view is also the JSON of its page.
+"""What the pages about topics show. Each view is also the JSON of its page.
 
 Records, sizes and rates are None if a leader did not answer, or if there is none.
 """
 
 from __future__ import annotations
 
-import asyncio
 import dataclasses
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any, Literal, TypeVar
 
-from millstream.broker.config.describe import describe_topic
-from millstream.broker.config.node_settings import BETWEEN_PROCESSES
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.access.permissions import permissions_of_topic
-from millstream.broker.extensions.console.nodes import active_nodes, disks
-from millstream.broker.extensions.console.topics.partition_logs import LogReader, PartitionLogs
-from millstream.broker.extensions.console.topics.retention import DESCRIBE_TOPIC_CONFIGS, Retention, topic_retention
-from millstream.broker.extensions.console.visitor import Visitor
-from millstream.broker.metadata import NO_LEADER, BrokerRegistration, TopicImage
-from millstream.broker.security import DESCRIBE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import Connect
+from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.topics.retention import Retention, topic_retention
+from millstream.broker.metadata import NO_LEADER, TopicImage
 
 TOPICS_MAX = 200
 PARTITIONS_MAX = 1_000
-# With more topics, the overview does not measure their rates. It does not show them, so they must not slow it down.
-RATES_MAX = 1_000
 
 T = TypeVar("T")
 SortKey = Literal["name", "partitions", "records", "size", "rate", "retention"]
 SORT_KEYS: tuple[SortKey, ...] = ("name", "partitions", "records", "size", "rate", "retention")
-
-
-@dataclass(frozen=True, slots=True)
-class NodeView:
-    """One node in the list of nodes.
-
-    The sizes of its disk are None if the node did not answer, or if the visitor may not see them."""
-
-    node_id: int
-    address: str
-    state: str
-    is_controller: bool
-    partitions_led: int
-    disk_total_bytes: int | None = None
-    disk_usable_bytes: int | None = None
-
-
-@dataclass(slots=True)
-class Overview:
-    """The first page. `problems` are sentences. Internal topics count for everything but `topics` and `records`."""
-
-    cluster_id: str
-    node_id: int
-    nodes: list[NodeView]
-    problems: list[str]
-    topics: int = 0
-    partitions: int = 0
-    internal_partitions: int = 0
-    records: int = 0
-    size_bytes: int = 0
-    offline_partitions: int = 0
-    under_replicated_partitions: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,9 +85,9 @@ class SettingView:
 
 
 @dataclass(slots=True)
-class CopyProgress:
+class DuplicateProgress:
     """A topic that gets the messages of `source`. `done` and `total` count offsets, and `messages` what was written.
-    `error` says why the copy is incomplete."""
+    `error` says why the duplicate is incomplete."""
 
     source: str
     done: int = 0
@@ -144,62 +103,13 @@ class TopicDetails:
 
     It has the first `PARTITIONS_MAX` partitions, and no settings if the visitor may not see them. `permissions` say who
     may read and write the topic. They are None if nothing is checked, or if the visitor may not see them. `copying` is
-    set if this node copies another topic to it."""
+    set if it is a duplicate that this node fills."""
 
     summary: TopicRow
     partitions: list[PartitionView]
     settings: list[SettingView]
     permissions: list[str] | None
-    copying: CopyProgress | None = None
-
-
-async def overview(visitor: Visitor, reader: LogReader, slices: Slices, connect: Connect) -> Overview:
-    services = visitor.services
-    topics = list(services.metadata.image.topics_by_name.values())
-    # The list of topics, which most people visit next, then has rates at once.
-    read = reader.read_with_rates if len(topics) <= RATES_MAX else reader.read
-    # At once, so that a node that does not answer costs its time limit only once.
-    logs, found, sizes = await asyncio.gather(
-        read(topics), visitor.findings(slices), disks(visitor, active_nodes(services), connect)
-    )
-    nodes = [with_disk(node, *sizes.get(node.node_id, (None, None))) for node in await slices.run(node_views(services))]
-    return await slices.run(_overview(services, logs, [finding.text for finding in found], nodes))
-
-
-def node_views(services: Services) -> Steps[list[NodeView]]:
-    image = services.metadata.image
-    led = dict.fromkeys(image.brokers, 0)
-    for topic in image.topics_by_name.values():
-        for partition in topic.partitions:
-            if partition.leader in led:
-                led[partition.leader] += 1
-        yield
-    return [
-        NodeView(node_id, _address(broker), _state(broker), services.controller.leader_id == node_id, led[node_id])
-        for node_id, broker in sorted(image.brokers.items())
-    ]
-
-
-def with_disk(node: NodeView, total_bytes: int | None, usable_bytes: int | None) -> NodeView:
-    return dataclasses.replace(node, disk_total_bytes=total_bytes, disk_usable_bytes=usable_bytes)
-
-
-def _overview(services: Services, logs: PartitionLogs, problems: list[str], nodes: list[NodeView]) -> Steps[Overview]:
-    """In a large cluster, this must be fast, so it makes no row for each topic."""
-    view = Overview(services.cluster_id, services.node_id, nodes, [*problems, *logs.notes])
-    for topic in services.metadata.image.topics_by_name.values():
-        view.topics += not topic.internal
-        view.partitions += len(topic.partitions)
-        view.internal_partitions += len(topic.partitions) if topic.internal else 0
-        for assigned in topic.partitions:
-            view.offline_partitions += assigned.leader == NO_LEADER
-            view.under_replicated_partitions += len(assigned.isr) < len(assigned.replicas)
-            log = logs.found.get((topic.name, assigned.partition))
-            if log is not None:
-                view.size_bytes += log.size_bytes
-                view.records += 0 if topic.internal else max(0, log.end_offset - log.start_offset)
-        yield
-    return view
+    copying: DuplicateProgress | None = None
 
 
 async def topic_list(visitor: Visitor, query: TopicQuery, reader: LogReader, slices: Slices) -> TopicList:
@@ -215,9 +125,8 @@ def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[To
     """The topics whose logs are needed for the page, and how many topics match."""
     text = query.text.lower()
     topics = []
-    for topic in visitor.services.metadata.image.topics_by_name.values():
-        is_wanted = text in topic.name.lower() and (query.with_internal or not topic.internal)
-        if is_wanted and visitor.may(DESCRIBE_TOPIC, topic.name):
+    for topic in (yield from visitor.view.topics()):
+        if text in topic.name.lower() and (query.with_internal or not topic.internal):
             topics.append(topic)
         yield
     found = len(topics)
@@ -227,10 +136,9 @@ def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[To
     elif query.sort == "partitions":
         topics = yield from _first_ones(topics, lambda topic: (sign * len(topic.partitions), topic.name))
     elif query.sort == "retention":
-        config = visitor.services.config
         with_limits = []
         for topic in topics:
-            retention = topic_retention(visitor, config, topic.name)
+            retention = topic_retention(visitor, topic.name)
             with_limits.append(([sign * limit for limit in retention.limits()] if retention else [], topic))
             yield
         first = yield from _first_ones(with_limits, lambda pair: (pair[0], pair[1].name))
@@ -268,10 +176,9 @@ def _topic_rows(
         rows = yield from _first_ones(rows, lambda row: (sign * (row.size_bytes or 0), row.name))
     elif query.sort == "rate":
         rows = yield from _first_ones(rows, lambda row: (sign * (row.records_per_second or 0), row.name))
-    config = visitor.services.config
     shown = []
     for row in rows:
-        shown.append(dataclasses.replace(row, retention=topic_retention(visitor, config, row.name)))
+        shown.append(dataclasses.replace(row, retention=topic_retention(visitor, row.name)))
         yield
     return shown
 
@@ -292,9 +199,7 @@ async def topic_details(visitor: Visitor, topic: TopicImage, reader: LogReader, 
 
 
 def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> Steps[TopicDetails]:
-    services = visitor.services
-    config = services.config
-    summary = yield from _topic_row(topic, logs, topic_retention(visitor, config, topic.name))
+    summary = yield from _topic_row(topic, logs, topic_retention(visitor, topic.name))
     partitions = []
     for assigned in topic.partitions[:PARTITIONS_MAX]:
         log = logs.found.get((topic.name, assigned.partition))
@@ -312,10 +217,8 @@ def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> 
         yield
     permissions = yield from permissions_of_topic(visitor, topic.name)
     settings: list[SettingView] = []
-    if not visitor.may(DESCRIBE_TOPIC_CONFIGS, topic.name):
-        return TopicDetails(summary, partitions, settings, permissions)
-    own_values = services.metadata.image.topic_configs(topic.name)
-    for default, setting in zip(describe_topic(config, {}), describe_topic(config, own_values), strict=True):
+    found = visitor.view.topic_settings(topic.name)
+    for setting, default in [] if found is None else found.with_defaults():
         settings.append(SettingView(setting.name, setting.value, default.value, setting.value != default.value))
         yield
     return TopicDetails(summary, partitions, settings, permissions)
@@ -346,15 +249,3 @@ def _topic_row(topic: TopicImage, logs: PartitionLogs, retention: Retention | No
         offline_partitions=offline,
         under_replicated_partitions=under_replicated,
     )
-
-
-def _address(broker: BrokerRegistration) -> str:
-    return ", ".join(
-        f"{host}:{port}" for listener, (host, port) in broker.endpoints.items() if listener != BETWEEN_PROCESSES
-    )
-
-
-def _state(broker: BrokerRegistration) -> str:
-    if broker.fenced:
-        return "not reachable"
-    return "stopping" if broker.in_controlled_shutdown else "active"

@@ -14,10 +14,10 @@ from collections.abc import Mapping, Sequence
 from millstream.broker.client.configs import Alterations
 from millstream.broker.client.moves import THROTTLED_RATES, THROTTLED_REPLICAS, Move, throttle_settings
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.services import Services
+from millstream.broker.security import ALTER_CLUSTER
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.configs import AlterConfigsResource, IncrementalAlterConfigsRequest
 
@@ -27,10 +27,6 @@ logger = logging.getLogger(__name__)
 INTERVAL_S = 2.0
 
 _Changes = Mapping[tuple[ResourceType, str], Alterations]
-
-
-def available_nodes(image: MetadataImage) -> list[int]:
-    return sorted(node_id for node_id, broker in image.brokers.items() if not broker.fenced)
 
 
 def moving_partitions(image: MetadataImage) -> Steps[list[Move]]:
@@ -52,8 +48,7 @@ def present_limit(image: MetadataImage) -> int | None:
 
 
 class MoveLimits:
-    def __init__(self, services: Services, slices: Slices) -> None:
-        self._services = services
+    def __init__(self, slices: Slices) -> None:
         self._slices = slices
         self._removal: asyncio.Task[None] | None = None
 
@@ -64,7 +59,7 @@ class MoveLimits:
     async def set(self, visitor: Visitor, moves: Sequence[Move], bytes_per_second: int) -> None:
         """Limit these moves. Call `remove_at_the_end` when they have begun, also if this fails. Raises HttpError."""
         self.stop()
-        settings = throttle_settings(moves, available_nodes(self._services.metadata.image), bytes_per_second)
+        settings = throttle_settings(moves, visitor.view.active_nodes(), bytes_per_second)
         await _alter(visitor, {resource: Alterations(set=values) for resource, values in settings.items()})
 
     def remove_at_the_end(self, visitor: Visitor) -> None:
@@ -74,13 +69,13 @@ class MoveLimits:
 
     async def remove(self, visitor: Visitor) -> None:
         """Remove the limits, also those that other tools have set. Raises HttpError."""
-        await _alter(visitor, await self._slices.run(_removals(self._services.metadata.image)))
+        await _alter(visitor, await self._slices.run(_removals(visitor.view.whole(ALTER_CLUSTER))))
 
     async def _remove_at_the_end(self, visitor: Visitor) -> None:
         try:
             while True:
                 await asyncio.sleep(INTERVAL_S)
-                if not await self._slices.run(moving_partitions(self._services.metadata.image)):
+                if not await self._slices.run(moving_partitions(visitor.view.whole(ALTER_CLUSTER))):
                     await self.remove(visitor)
                     return
         except HttpError as error:

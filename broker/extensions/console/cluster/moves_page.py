@@ -15,12 +15,9 @@ from millstream.broker.client.moves import Move, moves_to
 from millstream.broker.client.partition_plans import Plan
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.cluster.move_limits import (
-    MoveLimits,
-    available_nodes,
-    moving_partitions,
-    present_limit,
-)
+from millstream.broker.extensions.console.cluster.move_limits import MoveLimits, moving_partitions, present_limit
+from millstream.broker.extensions.console.gateway.partition_logs import LogReader
+from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
@@ -35,9 +32,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
     text_field,
 )
-from millstream.broker.extensions.console.topics.partition_logs import LogReader
 from millstream.broker.extensions.console.topics.topic_actions import INT16_MAX, INT32_MAX, TIMEOUT_MS
-from millstream.broker.extensions.console.visitor import Visitor, refusal
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER
@@ -78,10 +73,9 @@ class MovePlan:
 
 
 async def running_moves(visitor: Visitor, slices: Slices) -> RunningMoves:
-    visitor.require(DESCRIBE_CLUSTER)
-    image = visitor.services.metadata.image
+    image = visitor.view.whole(DESCRIBE_CLUSTER)
     moving = await slices.run(moving_partitions(image))
-    return RunningMoves(moving[:MOVES_MAX], len(moving), available_nodes(image), present_limit(image))
+    return RunningMoves(moving[:MOVES_MAX], len(moving), visitor.view.active_nodes(), present_limit(image))
 
 
 async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: LogReader, slices: Slices) -> MovePlan:
@@ -89,18 +83,17 @@ async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: Lo
 
     With `topic`, it puts `replicas` replicas of each partition on `nodes`. With `drain`, it moves everything away from
     a node. Otherwise it spreads all partitions evenly over all nodes. Raises HttpError."""
-    visitor.require(ALTER_CLUSTER)
-    image = visitor.services.metadata.image
+    image = visitor.view.whole(ALTER_CLUSTER)
     if running := len(await slices.run(moving_partitions(image))):
         reason = f"partitions still move: {running}. Wait until they have moved, or cancel the moves"
         raise HttpError(HTTPStatus.CONFLICT, reason)
     name, drained = parameters.get("topic", ""), whole_number(parameters, "drain", INT32_MAX)
-    available = _nodes(parameters.get("nodes", ""), available_nodes(image))
+    available = _nodes(parameters.get("nodes", ""), visitor.view.active_nodes())
     replicas = whole_number(parameters, "replicas", INT16_MAX)
     if name and name not in image.topics_by_name:
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no topic {name}")
     assignments = await slices.run(_assignments(image))
-    racks = {node: image.brokers[node].rack for node in available_nodes(image)}
+    racks = {node: image.brokers[node].rack for node in visitor.view.active_nodes()}
     machines = {node: broker.machine for node, broker in image.brokers.items() if broker.machine is not None}
 
     def make_plan() -> Plan:
@@ -166,9 +159,10 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
         topics=topics, timeout_ms=TIMEOUT_MS, allow_replication_factor_change=not form.get("keep_number")
     )
     if throttle:
+        moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)
         try:
             # Before they start, so that no node copies faster at first.
-            await limits.set(visitor, _new_moves(visitor.services.metadata.image, wanted), throttle)
+            await limits.set(visitor, moves, throttle)
             response = await visitor.call(request)
         finally:
             limits.remove_at_the_end(visitor)
@@ -202,7 +196,7 @@ async def change_limit(visitor: Visitor, form: Mapping[str, str], limits: MoveLi
     if not throttle:
         await limits.remove(visitor)
         return
-    moving = await slices.run(moving_partitions(visitor.services.metadata.image))
+    moving = await slices.run(moving_partitions(visitor.view.whole(ALTER_CLUSTER)))
     if not moving:
         raise HttpError(HTTPStatus.CONFLICT, "no partition is moving, so there is nothing to limit")
     try:

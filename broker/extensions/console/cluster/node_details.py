@@ -9,8 +9,11 @@ from http import HTTPStatus
 
 from millstream.broker.client.configs import SOURCES, is_set
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.extensions.console.cluster.cluster_views import NodeView, SettingView, with_disk
-from millstream.broker.extensions.console.nodes import DESCRIBE_LOG_DIRS_VERSION, ask_as, ask_nodes
+from millstream.broker.extensions.console.cluster.cluster_views import SettingView
+from millstream.broker.extensions.console.gateway.nodes import DESCRIBE_LOG_DIRS_VERSION, ask_nodes
+from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_NODE_SETTINGS
+from millstream.broker.extensions.console.gateway.totals import NodeView, with_disk
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     UNKNOWN,
@@ -26,13 +29,11 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
 )
 from millstream.broker.extensions.console.topics.settings import change_setting, settings_section
-from millstream.broker.extensions.console.visitor import Visitor, check
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.platform.data_directory import disk_space
-from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC, Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC
+from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.configs import (
     DescribeConfigsRequest,
@@ -41,7 +42,6 @@ from millstream.protocol.messages.configs import (
 )
 from millstream.protocol.messages.replicas import DescribeLogDirsRequest, DescribeLogDirsResponse
 
-DESCRIBE_SETTINGS = Permission(Resource.CLUSTER, Operation.DESCRIBE_CONFIGS)
 DESCRIBE_CONFIGS_VERSION = 4
 PARTITIONS_SHOWN = 50
 # The size as a negative number, so that the largest one is the first of a heap. The topic, and the partition.
@@ -86,17 +86,17 @@ class NodeDetails:
     notes: list[str] = field(default_factory=list)
 
 
-async def node_details(visitor: Visitor, node: NodeView, connect: Connect, slices: Slices) -> NodeDetails:
+async def node_details(visitor: Visitor, node: NodeView, slices: Slices) -> NodeDetails:
     """Read the disk, partitions and settings of a node. Raises HttpError if the visitor may see nothing of it."""
-    may_see_settings = visitor.may(DESCRIBE_SETTINGS)
+    may_see_settings = visitor.may(DESCRIBE_NODE_SETTINGS)
     if not may_see_settings:
         visitor.require(DESCRIBE_CLUSTER)
-    view = NodeDetails(node, visitor.services.metadata.image.brokers[node.node_id].rack)
+    view = NodeDetails(node, visitor.view.brokers[node.node_id].rack)
 
     async def ask(node_id: int, peer: PeerConnection) -> None:
         if visitor.may(DESCRIBE_CLUSTER):
-            if node_id == visitor.services.node_id:
-                stored = await slices.run(_stored_here(view, visitor.services))
+            if node_id == visitor.view.node_id:
+                stored = await slices.run(_stored_here(view, visitor))
             else:
                 response = await peer.send(
                     DescribeLogDirsRequest(topics=None),
@@ -110,28 +110,28 @@ async def node_details(visitor: Visitor, node: NodeView, connect: Connect, slice
         if may_see_settings:
             resource = DescribeConfigsResource(resource_type=ResourceType.BROKER, resource_name=str(node_id))
             request = DescribeConfigsRequest(resources=[resource], include_synonyms=True, include_documentation=True)
-            described = await ask_as(
-                visitor, node_id, peer, request, DescribeConfigsResponse, DESCRIBE_CONFIGS_VERSION, slices
+            described = await peer.send(
+                request, DescribeConfigsResponse, version=DESCRIBE_CONFIGS_VERSION, timeout_ms=TIMEOUT_MS, slices=slices
             )
             view.settings = _settings(described)
 
     if node.state == "not reachable":
         view.notes.append("This node is not reachable.")
     else:
-        await ask_nodes([node.node_id], connect, ask, "The details", view.notes)
+        await ask_nodes([node.node_id], visitor.connect, ask, "The details", view.notes)
     return view
 
 
-def _stored_here(view: NodeDetails, services: Services) -> Steps[list[_Stored]]:
+def _stored_here(view: NodeDetails, visitor: Visitor) -> Steps[list[_Stored]]:
     """The sizes of the replicas on this node, like `_stored_there`.
 
     It needs no response, and so takes a third of the time."""
-    view.directory = services.logs.data_directory
+    view.directory, replicas = visitor.view.replicas_here()
     space = disk_space(view.directory)
     view.node = with_disk(view.node, space.total_bytes, space.usable_bytes)
     stored = []
-    for partition in tuple(services.partitions):
-        stored.append((-partition.log.size_bytes, partition.topic, partition.index))
+    for topic, partition, size_bytes in replicas:
+        stored.append((-size_bytes, topic, partition))
         yield
     return stored
 

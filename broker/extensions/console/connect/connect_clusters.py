@@ -14,9 +14,9 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import quote
 
+from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.connect.connect_worker import HIDDEN, T, Worker, WorkerError, masked
 from millstream.broker.extensions.console.connect.connector_settings import read_settings
-from millstream.broker.extensions.console.topics.topic_actions import require_name
 from millstream.broker.network.http import HttpError
 
 TIMEOUT_S = 3.0

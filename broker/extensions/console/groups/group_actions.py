@@ -11,17 +11,18 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from millstream.broker.client.offsets import found_or_end, nearest_offset
+from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.groups.share_offsets import ALTER_OFFSETS_VERSION, alter_request
 from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX
-from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX, require_name
-from millstream.broker.extensions.console.visitor import Visitor, check
+from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import READ_GROUP, READ_TOPIC, Operation, Permission, Resource
-from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.security import READ_TOPIC
+from millstream.broker.services.end_offsets import LATEST
 from millstream.broker.text import count_text
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
@@ -43,7 +44,6 @@ from millstream.protocol.messages.share_groups import (
     DeleteShareGroupOffsetsResponse,
 )
 
-DELETE_GROUP = Permission(Resource.GROUP, Operation.DELETE)
 # The last version that identifies topics by name.
 OFFSET_COMMIT_VERSION = 9
 DELETE_GROUPS_VERSION = 2
@@ -81,20 +81,17 @@ class ResetPlan:
     notes: list[str]
 
 
-async def plan_reset(
-    visitor: Visitor, group: GroupView, topics: list[str], target: Target, number: int, connect: Connect
-) -> ResetPlan:
+async def plan_reset(visitor: Visitor, group: GroupView, topics: list[str], target: Target, number: int) -> ResetPlan:
     """The new offsets for `topics`. `number` is the time in milliseconds or the offset, if `target` needs one."""
     committed = {(each.topic, each.partition): each.committed_offset for each in group.partitions}
     offsets: list[NewOffset] = []
     notes: list[str] = []
     for name in topics:
-        visitor.require(READ_TOPIC, name)
-        topic = visitor.services.metadata.image.topic(name)
+        topic = visitor.view.topic(name, READ_TOPIC)
         if topic is None:
             notes.append(f"Topic {name} no longer exists.")
             continue
-        client = TopicClient(topic, connect)
+        client = TopicClient(topic, visitor.connect)
         try:
             starts = await client.offsets(range(len(topic.partitions)), EARLIEST)
             ends = await client.offsets(starts, LATEST)
@@ -114,7 +111,7 @@ async def plan_reset(
     return ResetPlan(group.group, offsets, notes)
 
 
-async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str], connect: Connect) -> None:
+async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> None:
     """Commit the offsets of a plan. The field `offsets` is JSON: {"orders": {"0": 120, "1": 99}}."""
     try:
         wanted = msgspec.json.decode(form.get("offsets", ""), type=dict[str, dict[Partition, Offset]])
@@ -123,12 +120,9 @@ async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str], con
     if group.members:
         members = count_text(len(group.members), "member")
         raise HttpError(HTTPStatus.CONFLICT, f"group {group.group} has {members}. Stop them first")
-    visitor.require(READ_GROUP, group.group)
-    for name in wanted:
-        visitor.require(READ_TOPIC, name)
     if group.group_type == SHARE_PROTOCOL:
         altered = await _send(
-            connect, group, alter_request(group.group, wanted), AlterShareGroupOffsetsResponse, ALTER_OFFSETS_VERSION
+            visitor, group, alter_request(group.group, wanted), AlterShareGroupOffsetsResponse, ALTER_OFFSETS_VERSION
         )
         check(altered)
         for altered_topic in altered.responses:
@@ -143,25 +137,22 @@ async def reset(visitor: Visitor, group: GroupView, form: Mapping[str, str], con
         ]
         topics.append(OffsetCommitRequestTopic(name=name, partitions=offsets))
     request = OffsetCommitRequest(group_id=group.group, topics=topics)
-    response = await _send(connect, group, request, OffsetCommitResponse, OFFSET_COMMIT_VERSION)
+    response = await _send(visitor, group, request, OffsetCommitResponse, OFFSET_COMMIT_VERSION)
     for topic in response.topics:
         for partition in topic.partitions:
             check(partition)
 
 
-async def delete_group(visitor: Visitor, group: GroupView, form: Mapping[str, str], connect: Connect) -> None:
-    visitor.require(DELETE_GROUP, group.group)
+async def delete_group(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> None:
     require_name(form, group.group)
     request = DeleteGroupsRequest(groups_names=[group.group])
-    response = await _send(connect, group, request, DeleteGroupsResponse, DELETE_GROUPS_VERSION)
+    response = await _send(visitor, group, request, DeleteGroupsResponse, DELETE_GROUPS_VERSION)
     check(response.results[0])
 
 
-async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, str], connect: Connect) -> None:
+async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, str]) -> None:
     """Delete the group's offsets of the `topic`. Raises HttpError."""
     name = form.get("topic", "")
-    visitor.require(DELETE_GROUP, group.group)
-    visitor.require(READ_TOPIC, name)
     offsets = [each.partition for each in group.partitions if each.topic == name and each.committed_offset is not None]
     if not offsets:
         reason = f"group {group.group} has no offsets of a topic {name}, so nothing has changed"
@@ -170,7 +161,7 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, st
         shared = DeleteShareGroupOffsetsRequest(
             group_id=group.group, topics=[DeleteShareGroupOffsetsRequestTopic(topic_name=name)]
         )
-        answer = await _send(connect, group, shared, DeleteShareGroupOffsetsResponse, DELETE_OFFSETS_VERSION)
+        answer = await _send(visitor, group, shared, DeleteShareGroupOffsetsResponse, DELETE_OFFSETS_VERSION)
         check(answer)
         for each in answer.responses:
             check(each)
@@ -179,7 +170,7 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, st
     request = OffsetDeleteRequest(
         group_id=group.group, topics=[OffsetDeleteRequestTopic(name=name, partitions=partitions)]
     )
-    response = await _send(connect, group, request, OffsetDeleteResponse, DELETE_OFFSETS_VERSION)
+    response = await _send(visitor, group, request, OffsetDeleteResponse, DELETE_OFFSETS_VERSION)
     check(response)
     for topic in response.topics:
         for partition in topic.partitions:
@@ -189,9 +180,9 @@ async def forget_topic(visitor: Visitor, group: GroupView, form: Mapping[str, st
             check(partition)
 
 
-async def _send(connect: Connect, group: GroupView, request: Request, response_type: type[R], version: int) -> R:
+async def _send(visitor: Visitor, group: GroupView, request: Request, response_type: type[R], version: int) -> R:
     """Ask the group's coordinator."""
-    peer = connect(group.coordinator, "console")
+    peer = visitor.connect(group.coordinator, "console")
     try:
         return await peer.send(request, response_type, version=version, timeout_ms=TIMEOUT_MS)
     except PeerUnreachable as error:

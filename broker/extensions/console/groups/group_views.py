@@ -11,16 +11,16 @@ from itertools import chain
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
+from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.groups.group_members import GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.groups.share_offsets import share_offsets
-from millstream.broker.extensions.console.nodes import active_nodes, ask_as, ask_nodes
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
+from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
@@ -118,8 +118,7 @@ class _Found:
 class GroupReader:
     """Reads groups from all nodes. `history` has the lags that were read."""
 
-    def __init__(self, connect: Connect, slices: Slices, lags: LagReader) -> None:
-        self._connect = connect
+    def __init__(self, slices: Slices, lags: LagReader) -> None:
         self._slices = slices
         self._lags = lags
         self.history = LagHistory()
@@ -168,12 +167,11 @@ class GroupReader:
 
         async def ask(node_id: int, peer: PeerConnection) -> list[_Found]:
             names = [name] if name is not None else await group_names(visitor, node_id, peer, text)
-            names = [each for each in names if visitor.may(DESCRIBE_GROUP, each)]
             if len(names) > GROUPS_MAX:
                 notes.append(f"Only the first {GROUPS_MAX} of {len(names):,} groups of node {node_id} were read.")
             return await self._describe(visitor, peer, node_id, names[:GROUPS_MAX])
 
-        of_nodes = await ask_nodes(active_nodes(visitor.services), self._connect, ask, "The groups", notes)
+        of_nodes = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The groups", notes)
         return sorted((each for found in of_nodes for each in found), key=lambda each: each.offsets.group_id)
 
     async def _describe(self, visitor: Visitor, peer: PeerConnection, node_id: int, names: list[str]) -> list[_Found]:
@@ -185,7 +183,7 @@ class GroupReader:
         described = await describe_groups(peer, names)
         found: list[_Found] = []
         for name in [name for name, about in described.items() if about.group_type == SHARE_PROTOCOL]:
-            offsets_of_group = await share_offsets(peer, visitor, name, len(described[name].members))
+            offsets_of_group = await share_offsets(peer, name, len(described[name].members))
             found.append(_Found(node_id, described[name], offsets_of_group))
         names = [name for name, about in described.items() if about.group_type != SHARE_PROTOCOL]
         for start in range(0, len(names), GROUPS_PER_REQUEST):
@@ -199,7 +197,7 @@ class GroupReader:
             )
             for group in offsets.groups:
                 about = described[group.group_id]
-                committed = await self._slices.run(_committed(visitor, group))
+                committed = await self._slices.run(_committed(group))
                 # After an error, nobody knows which partitions have no offset.
                 topics = frozenset() if group.error_code else await self._slices.run(_assigned_topics(visitor, about))
                 of_group = GroupOffsets(group.group_id, len(about.members), committed, subscribed=topics)
@@ -225,17 +223,19 @@ class GroupReader:
 
 async def group_names(visitor: Visitor, node_id: int, peer: PeerConnection, text: str = "") -> list[str]:
     """The groups of a node whose names contain `text`, in any case."""
-    request = ListGroupsRequest()
-    response = await ask_as(visitor, node_id, peer, request, ListGroupsResponse, LIST_GROUPS_VERSION)
+    response = await peer.send(
+        ListGroupsRequest(), ListGroupsResponse, version=LIST_GROUPS_VERSION, timeout_ms=TIMEOUT_MS
+    )
+    if node_id == visitor.view.node_id:
+        check(response)
     return sorted(group.group_id for group in response.groups if text.lower() in group.group_id.lower())
 
 
-def _committed(visitor: Visitor, group: OffsetFetchResponseGroup) -> Steps[dict[TopicPartition, int]]:
+def _committed(group: OffsetFetchResponseGroup) -> Steps[dict[TopicPartition, int]]:
     committed = {}
     for topic in group.topics:
-        is_visible = visitor.may(DESCRIBE_TOPIC, topic.name)
         for partition in topic.partitions:
-            if is_visible and partition.committed_offset >= 0:
+            if partition.committed_offset >= 0:
                 committed[topic.name, partition.partition_index] = partition.committed_offset
             yield
     return committed

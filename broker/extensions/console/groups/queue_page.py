@@ -5,23 +5,20 @@ from __future__ import annotations
 import asyncio
 import shlex
 import time
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from itertools import islice
-from typing import TypeVar
 
-from millstream.broker.client.dead_letters import DeadLetter, DeadLetterQueue
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.share_groups import Queue, queue_request, read_queue
-from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
-from millstream.broker.event_loop.background import in_worker
+from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
+from millstream.broker.extensions.console.gateway.dead_letters import DeadLetters
+from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text, time_text
-from millstream.broker.extensions.console.nodes import ask_nodes
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
@@ -34,16 +31,13 @@ from millstream.broker.extensions.console.rendering.layout import (
     page,
 )
 from millstream.broker.extensions.console.topics.settings import change_setting
-from millstream.broker.extensions.console.visitor import Visitor, refusal
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.extensions.schemas.value_framing import schema_names
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, READ_GROUP, READ_TOPIC, WRITE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
-from millstream.broker.services.own_client import own_client
+from millstream.broker.security import READ_TOPIC
+from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.broker.text import count_text
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError
@@ -53,12 +47,9 @@ FAILED_SHOWN = 50
 # How many failed jobs one click gives back. The rest needs another click.
 RETURNED_MAX = 1000
 CHARACTERS_MAX = 4_000
-CLIENT_TIMEOUT_S = 5.0
 # For the dead letters that a page shows, and how many pages read them at the same time.
 READ_S = 3.0
 READERS_MAX = 2
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,10 +93,10 @@ class QueueView:
 
 
 class Redriver:
-    """Reads and gives back dead letters. It connects as this node, so every call first checks the visitor."""
+    """Shows and gives back dead letters, and limits how many visitors do so at the same time."""
 
-    def __init__(self, services: Services, schemas: SchemaCache) -> None:
-        self._services = services
+    def __init__(self, letters: DeadLetters, schemas: SchemaCache) -> None:
+        self._letters = letters
         self._schemas = schemas
         self._running = asyncio.Lock()
         self._readers = asyncio.Semaphore(READERS_MAX)
@@ -119,13 +110,9 @@ class Redriver:
             view.notes.append("Too many people read failed jobs at the moment. Load the page again.")
             return
         ends_s = time.monotonic() + READ_S
-
-        def first_letters(queue: DeadLetterQueue) -> list[DeadLetter]:
-            return list(islice(queue.letters(ends_s), FAILED_SHOWN + 1))
-
         try:
             async with self._readers:
-                letters = await self._run(view.group, view.dead_letters, first_letters)
+                letters = await self._letters.first(visitor, view.group, FAILED_SHOWN + 1, ends_s)
         except (ClientError, KafkaError) as error:
             view.notes.append(f"The failed jobs cannot be read: {error}.")
             return
@@ -157,52 +144,21 @@ class Redriver:
         """Write failed jobs back to their topics.
 
         `wanted` names one dead letter. Empty for the first `RETURNED_MAX`. Raises HttpError if none can go back."""
-        visitor.require(DESCRIBE_GROUP, group)
-        visitor.require(READ_GROUP, f"{group}-redrive")
-        settings = self._services.metadata.image.resource_configs(ResourceType.GROUP, group)
-        topic = settings.get(DEAD_LETTER_QUEUE, "")
-        if not topic:
-            raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
-        visitor.require(READ_TOPIC, topic)
         if self._running.locked():
             raise HttpError(HTTPStatus.CONFLICT, "failed jobs are being given back already. Wait a moment")
-
-        loop = asyncio.get_running_loop()
-
-        async def check_sources(topics: set[str]) -> None:
-            for source in topics:
-                visitor.require(WRITE_TOPIC, source)
-
-        def give(queue: DeadLetterQueue) -> tuple[int, list[str]]:
-            letters = (letter for letter in queue.letters() if wanted in ("", letter.name))
-            chosen = list(islice(letters, 1 if wanted else RETURNED_MAX))
-            # Only the event loop may use the authorizer.
-            asyncio.run_coroutine_threadsafe(check_sources({letter.source[0] for letter in chosen}), loop).result()
-            outcome = queue.give_back(chosen, lambda _: None)
-            return outcome.returned, [reason for _, reason in outcome.refused]
-
         async with self._running:
             try:
-                returned, refused = await self._run(group, topic, give)
+                outcome = await self._letters.give_back(visitor, group, wanted, 1 if wanted else RETURNED_MAX)
             except (ClientError, KafkaError) as error:
                 raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was given back: {error}") from None
+        returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"given back: {returned}, refused: {len(refused)}. {refused[0]}")
         if not returned:
             raise HttpError(HTTPStatus.BAD_REQUEST, "this job was given back already")
 
-    async def _run(self, group: str, topic: str, work: Callable[[DeadLetterQueue], T]) -> T:
-        """Run `work` in a thread, because the client blocks."""
-        own = own_client(self._services, "console", timeout_s=CLIENT_TIMEOUT_S)
 
-        def run() -> T:
-            with closing(own) as client:
-                return work(DeadLetterQueue(client, group, topic))
-
-        return await in_worker(run)
-
-
-async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redriver: Redriver) -> QueueView:
+async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> QueueView:
     """Count the jobs of a share group.
 
     Raises HttpError if this is no share group, or if its coordinator does not answer."""
@@ -220,15 +176,13 @@ async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redri
         return read_queue(response)
 
     try:
-        answered = await ask_nodes([group.coordinator], connect, ask, "The jobs", notes)
+        answered = await ask_nodes([group.coordinator], visitor.connect, ask, "The jobs", notes)
     except KafkaError as error:
         raise refusal(error.code, error.message) from None
     if not answered:
         raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, " ".join(notes))
-    visible = {key: each for key, each in answered[0].partitions.items() if visitor.may(DESCRIBE_TOPIC, key[0])}
-    found = list(visible.values())
+    found = list(answered[0].partitions.values())
     due = [each.next_due_ms for each in found if each.next_due_ms is not None]
-    settings = visitor.services.metadata.image.resource_configs(ResourceType.GROUP, group.group)
     view = QueueView(
         group=group.group,
         paused=answered[0].is_paused,
@@ -240,12 +194,12 @@ async def queue_view(visitor: Visitor, group: GroupView, connect: Connect, redri
         next_due_ms=min(due, default=None),
         in_work=sum(each.in_work for each in found),
         retrying=sum(each.retried for each in found),
-        dead_letters=settings.get(DEAD_LETTER_QUEUE, ""),
-        now_ms=visitor.services.clock.now_ms(),
+        dead_letters=visitor.view.dead_letter_topic(group.group),
+        now_ms=visitor.view.now_ms(),
         expired_locks=sum(each.expired_locks for each in found),
         notes=[
             f"Failed jobs of {topic}, partition {partition}, cannot be kept: {each.problem}."
-            for (topic, partition), each in visible.items()
+            for (topic, partition), each in answered[0].partitions.items()
             if each.problem
         ],
     )

@@ -6,9 +6,7 @@ from collections.abc import Mapping
 
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION, with_offsets
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.network import PeerConnection
-from millstream.broker.security import DESCRIBE_TOPIC
 from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol.messages.share_groups import (
     AlterShareGroupOffsetsRequest,
@@ -22,7 +20,7 @@ from millstream.protocol.messages.share_groups import (
 ALTER_OFFSETS_VERSION = 0
 
 
-async def share_offsets(peer: PeerConnection, visitor: Visitor, group: str, members: int) -> GroupOffsets:
+async def share_offsets(peer: PeerConnection, group: str, members: int) -> GroupOffsets:
     """The offsets of a share group.
 
     `peer` coordinates the group. Leaves out topics that the visitor may not see. Raises PeerUnreachable."""
@@ -32,11 +30,7 @@ async def share_offsets(peer: PeerConnection, visitor: Visitor, group: str, memb
         version=DESCRIBE_OFFSETS_VERSION,
         timeout_ms=TIMEOUT_MS,
     )
-    return with_offsets(
-        GroupOffsets(group, members, {}, is_shared=True),
-        response.groups[0].topics,
-        lambda topic: visitor.may(DESCRIBE_TOPIC, topic),
-    )
+    return with_offsets(GroupOffsets(group, members, {}, is_shared=True), response.groups[0].topics)
 
 
 def alter_request(group: str, offsets: Mapping[str, Mapping[int, int]]) -> AlterShareGroupOffsetsRequest:

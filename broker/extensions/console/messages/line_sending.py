@@ -9,12 +9,13 @@ from contextlib import closing
 from functools import partial
 from http import HTTPStatus
 
+from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import InvalidRecord, Producer
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.extensions.schemas.record_lines import (
     Encoders,
     InputFormat,
@@ -25,8 +26,6 @@ from millstream.broker.extensions.schemas.record_lines import (
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import WRITE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.own_client import own_client
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
@@ -38,10 +37,9 @@ FORMATS = {InputFormat.VALUE: "A value", InputFormat.JSON: 'JSON: {"key": "7", "
 
 
 class LineSender:
-    """Sends lines as messages. It connects as this node, so it first checks the visitor."""
+    """Sends lines as messages."""
 
-    def __init__(self, services: Services) -> None:
-        self._services = services
+    def __init__(self) -> None:
         self._senders = asyncio.Semaphore(SENDERS_MAX)
 
     async def send(self, visitor: Visitor, topic: TopicImage, form: Mapping[str, str], encoders: Encoders) -> None:
@@ -64,18 +62,18 @@ class LineSender:
             reason = f"nothing was sent, because the lines have more than {FILE_BYTES_MAX:,} bytes"
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}")
         async with self._senders:
-            await in_worker(self._send, topic, text, parse)
+            with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
+                await in_worker(self._send, client, topic, text, parse)
 
-    def _send(self, topic: TopicImage, text: bytes, parse: LineParser) -> None:
+    def _send(self, client: Client, topic: TopicImage, text: bytes, parse: LineParser) -> None:
         records = _read(text, parse, len(topic.partitions))
         written_count, refused = 0, {}
         try:
-            with closing(own_client(self._services, "console", timeout_s=CLIENT_TIMEOUT_S)) as client:
-                producer = Producer(client, topic.name)
-                try:
-                    refused = _write(producer, records)
-                finally:
-                    written_count = producer.written_count
+            producer = Producer(client, topic.name)
+            try:
+                refused = _write(producer, records)
+            finally:
+                written_count = producer.written_count
         except (ClientError, KafkaError) as error:
             reason = f"only {written_count:,} of {len(records):,} messages were certainly sent: {error}"
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason) from None

@@ -24,6 +24,7 @@ from urllib.parse import quote
 from uuid import UUID
 
 from millstream.broker.client.exact_json import read_exactly
+from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_content, read_side
 from millstream.broker.extensions.console.messages.line_sending import lines_form
 from millstream.broker.extensions.console.messages.messages import CHARACTERS_MAX, read_record
@@ -31,7 +32,6 @@ from millstream.broker.extensions.console.messages.topic_client import TopicClie
 from millstream.broker.extensions.console.parameters import headers_of, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.extensions.schemas.record_lines import Encoders
 from millstream.broker.extensions.schemas.value_decoding import Decoder, SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_encoding import Encoder
@@ -51,13 +51,10 @@ from millstream.broker.extensions.schemas.value_schemas import AskRegistry, Valu
 from millstream.broker.metadata import SCHEMAS, TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
-from millstream.broker.services.end_offsets import Connect
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Header, Record
 
 TEXT, HEX, SUBJECT, ID, GUID = "text", "hex", "schema:", "id:", "guid:"
-# Pages with messages are also useful without the registry, so they do not wait longer for it.
-REGISTRY_TIMEOUT_S = 3.0
 SUBJECTS_MAX = 200
 VERSION_TIMEOUT_S = 30.0
 _WITH_HEADER = re.compile(f"({TEXT}|{HEX}):((?:[0-9a-f][0-9a-f])+)")
@@ -88,15 +85,14 @@ async def new_message(
     visitor: Visitor,
     topic: TopicImage,
     parameters: Mapping[str, str],
-    connect: Connect,
-    ask: AskRegistry | None,
     cache: SchemaCache,
 ) -> NewMessage:
     """The initial fields of the page for a new message.
 
     With `partition` and `offset`, they have that message's content."""
     view = NewMessage(topic.name, len(topic.partitions))
-    if ask is not None and visitor.may(READ_TOPIC, SCHEMAS):
+    ask = visitor.registry_to_read() if visitor.may(READ_TOPIC, SCHEMAS) else None
+    if ask is not None:
         try:
             async with asyncio.timeout(REGISTRY_TIMEOUT_S):
                 await _find_schemas(view, ask)
@@ -105,7 +101,7 @@ async def new_message(
     partition, offset = whole_number(parameters, "partition"), whole_number(parameters, "offset")
     if partition is None or offset is None:
         return view
-    record = await _existing(visitor, topic, partition, offset, connect)
+    record = await _existing(visitor, topic, partition, offset)
     schemas = await cache.load(schema_names([record]))
     (key, view.key_format), (value, view.value_format) = [
         await asyncio.to_thread(_typeable, record, side, schemas) for side in SIDES
@@ -248,11 +244,8 @@ def sending_page(view: NewMessage) -> Html:
     )
 
 
-async def send_message(
-    visitor: Visitor, topic: TopicImage, form: Form, connect: Connect, ask: AskRegistry | None
-) -> tuple[int, int]:
+async def send_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[int, int]:
     """Returns the partition and offset of the new message."""
-    visitor.require(WRITE_TOPIC, topic.name)
     # The page always sends `value_format`. Scripts without it may send a value together with `is_null`.
     if form.get("is_null") and form.get("value") and "value_format" in form:
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
@@ -260,37 +253,34 @@ async def send_message(
     headers: list[Header] = [(name, text.encode("utf-8", "surrogateescape")) for name, text in headers_of(form)]
     key: bytes | None
     value = None
-    key, key_header = await _content(visitor, form, "key", ask)
+    key, key_header = await _content(visitor, form, "key")
     if key_header is not None:
         headers = with_schema_header(headers, "key", key_header)
     elif not key and not form.get("keeps_empty_key"):
         key = None
     if not form.get("is_null"):
-        value, value_header = await _content(visitor, form, "value", ask)
+        value, value_header = await _content(visitor, form, "value")
         if value_header is not None:
             headers = with_schema_header(headers, "value", value_header)
-    return await _produce(visitor, topic, key, value, headers, connect, whole_number(form, "partition"))
+    return await _produce(visitor, topic, key, value, headers, whole_number(form, "partition"))
 
 
-async def copy_message(visitor: Visitor, topic: TopicImage, form: Form, connect: Connect) -> tuple[str, int, int]:
+async def copy_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[str, int, int]:
     """Send a message again, to the topic `to`. Returns the topic, partition and offset of the copy."""
     name = form.get("to") or topic.name
-    visitor.require(READ_TOPIC, topic.name)
-    visitor.require(WRITE_TOPIC, name)
-    to = visitor.services.metadata.image.topic(name)
+    to = visitor.view.topic(name, WRITE_TOPIC)
     if to is None:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"there is no topic {name}")
     partition, offset = whole_number(form, "partition") or 0, whole_number(form, "offset") or 0
-    record = await _existing(visitor, topic, partition, offset, connect)
-    written = await _produce(visitor, to, record.key, record.value, record.headers, connect)
+    record = await _existing(visitor, topic, partition, offset)
+    written = await _produce(visitor, to, record.key, record.value, record.headers)
     return name, *written
 
 
-async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset: int, connect: Connect) -> Record:
-    visitor.require(READ_TOPIC, topic.name)
+async def _existing(visitor: Visitor, topic: TopicImage, partition: int, offset: int) -> Record:
     if partition >= len(topic.partitions):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
-    record = await read_record(topic, partition, offset, connect)
+    record = await read_record(topic, partition, offset, visitor.connect)
     if record is None:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"partition {partition} has no message at offset {offset} any more")
     return record
@@ -302,18 +292,17 @@ async def _produce(
     key: bytes | None,
     value: bytes | None,
     headers: Sequence[Header],
-    connect: Connect,
     partition: int | None = None,
 ) -> tuple[int, int]:
     """Write one record, and return its partition and offset.
 
-    The visitor must be allowed to write. With `partition` None, the key chooses it."""
+    With `partition` None, the key chooses it."""
     if partition is None:
         partition = 0 if key is None else partition_of(key, len(topic.partitions))
     if partition >= len(topic.partitions):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {partition}")
-    record = Record(0, visitor.services.clock.now_ms(), key, value, list(headers))
-    client = TopicClient(topic, connect)
+    record = Record(0, visitor.view.now_ms(), key, value, list(headers))
+    client = TopicClient(topic, visitor.connect)
     try:
         offset = await client.produce_record(partition, record)
     finally:
@@ -323,7 +312,7 @@ async def _produce(
     return partition, offset
 
 
-async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | None) -> tuple[bytes, bytes | None]:
+async def _content(visitor: Visitor, form: Form, name: Side) -> tuple[bytes, bytes | None]:
     """The data, and the header that names its schema, if it needs one."""
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
@@ -340,7 +329,7 @@ async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | 
     if name == "key" and not text:
         return b"", None
     try:
-        encoder = await _find_encoder(visitor, written_as, ask)
+        encoder = await _find_encoder(visitor, written_as)
         text.encode()  # raises UnicodeEncodeError, which is a ValueError, for other bytes
         encoded = await asyncio.to_thread(encoder.encode_text, text)
     except ValueError as error:
@@ -348,12 +337,11 @@ async def _content(visitor: Visitor, form: Form, name: Side, ask: AskRegistry | 
     return (encoded.data, encoded.header()) if written_as.startswith(GUID) else (encoded.with_prefix(), None)
 
 
-async def _find_encoder(visitor: Visitor, written_as: str, ask: AskRegistry | None) -> Encoder:
+async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
     """The encoder for the schema that `written_as` names. Raises ValueError if it cannot be used."""
-    wanted = _wanted_schema(written_as)
+    wanted, ask = _wanted_schema(written_as), visitor.registry_to_read()
     if ask is None:
         raise ValueError("this cluster has no schema registry (schema.registry.enable)")
-    visitor.require(READ_TOPIC, SCHEMAS)
     schema = await find_schema(ask, wanted)
     if schema is None:
         raise ValueError(f"there is no {'subject' if isinstance(wanted, str) else 'schema'} {wanted}")
@@ -384,7 +372,7 @@ def _wanted_schema(written_as: str) -> str | SchemaName:
     raise ValueError(f"{written_as} is no format. Use text, hex, schema:SUBJECT or id:NUMBER, or guid:GUID")
 
 
-async def line_encoders(visitor: Visitor, form: Form, ask: AskRegistry | None) -> Encoders:
+async def line_encoders(visitor: Visitor, form: Form) -> Encoders:
     """The encoders for sending many messages at once.
 
     The fields are `key_format` and `value_format`: text or a schema."""
@@ -392,7 +380,7 @@ async def line_encoders(visitor: Visitor, form: Form, ask: AskRegistry | None) -
     async def encoder(name: str) -> Encoder | None:
         written_as = form.get(name) or TEXT
         try:
-            return None if written_as == TEXT else await _find_encoder(visitor, written_as, ask)
+            return None if written_as == TEXT else await _find_encoder(visitor, written_as)
         except ValueError as error:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was sent: {error}") from None
 

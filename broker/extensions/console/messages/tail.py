@@ -22,6 +22,7 @@ from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_framing import schema_names
 from millstream.broker.metadata import TopicImage
+from millstream.broker.network.http import HttpError
 from millstream.broker.services.end_offsets import LATEST, Connect
 from millstream.protocol.errors import KafkaError
 
@@ -72,6 +73,8 @@ async def follow(
             elif idle % IDLE_EVENTS_MAX == 1:
                 yield b": waiting\n\n"
             await asyncio.sleep(min(max(INTERVAL_S, (clock() - began) / BUSY_SHARE), INTERVAL_S_MAX))
+    except HttpError:
+        return  # the visitor has just lost the permission
     except KafkaError as error:
         yield f"event: refused\ndata: {json.dumps(as_sentence(error.message))}\n\n".encode()
     finally:

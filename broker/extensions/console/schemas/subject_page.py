@@ -8,18 +8,15 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from urllib.parse import quote
 
-from millstream.broker.extensions.admin.sources import CallRegistry
+from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.contents import indent
 from millstream.broker.extensions.console.parameters import whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import action, deletion, labelled, page, select, text_field
 from millstream.broker.extensions.console.schemas.schema_refusals import TYPES, explain_refusal
-from millstream.broker.extensions.console.topics.topic_actions import require_name
-from millstream.broker.extensions.console.visitor import Visitor
 from millstream.broker.extensions.schemas.value_schemas import AskRegistry
-from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import WRITE_TOPIC
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
 # Pairs of lines that are compared. With more, everything between the first and the last difference is marked.
@@ -73,9 +70,9 @@ async def subject_versions(ask: AskRegistry | None, subject: str, parameters: Ma
     return SubjectVersions(subject, versions, older, await view(right), config.get("compatibilityLevel", ""))
 
 
-async def register(visitor: Visitor, form: Mapping[str, str], call_registry: CallRegistry | None) -> str:
+async def register(visitor: Visitor, form: Mapping[str, str]) -> str:
     """Register a version, which the registry first compares with the earlier ones. Returns the subject."""
-    visitor.require(WRITE_TOPIC, SCHEMAS)
+    call_registry = visitor.registry_to_change()
     if call_registry is None:
         raise HttpError(HTTPStatus.BAD_REQUEST, "this cluster has no schema registry (schema.registry.enable)")
     for name in ("subject", "schema"):
@@ -93,11 +90,9 @@ async def register(visitor: Visitor, form: Mapping[str, str], call_registry: Cal
     return subject
 
 
-async def change_subject(
-    visitor: Visitor, subject: str, what: str, form: Mapping[str, str], call_registry: CallRegistry | None
-) -> None:
+async def change_subject(visitor: Visitor, subject: str, what: str, form: Mapping[str, str]) -> None:
     """Change a subject. `what` is `compatibility` to set the level, or `delete`. Raises HttpError."""
-    visitor.require(WRITE_TOPIC, SCHEMAS)
+    call_registry = visitor.registry_to_change()
     if call_registry is None or what not in ("compatibility", "delete"):
         raise HttpError(HTTPStatus.NOT_FOUND, "nothing can be changed here")
     name = quote(subject, safe="")

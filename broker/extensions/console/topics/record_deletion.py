@@ -12,7 +12,8 @@ from typing import Annotated
 import msgspec
 
 from millstream.broker.client.offsets import found_or_end
-from millstream.broker.config import topic_value
+from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX, milliseconds, unused_field, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
@@ -25,15 +26,11 @@ from millstream.broker.extensions.console.rendering.layout import (
     select,
     table,
 )
-from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX, require_name
-from millstream.broker.extensions.console.visitor import Visitor
+from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.metadata import TopicImage, name_some
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.services.end_offsets import LATEST
 from millstream.broker.text import count_text
-
-DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
 
 Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
 Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]
@@ -74,9 +71,7 @@ class DeletionPlan:
     is_everything: bool
 
 
-async def plan_deletion(
-    visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str], connect: Connect
-) -> DeletionPlan:
+async def plan_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str]) -> DeletionPlan:
     """What `before`, `time`, `offset` and `partition` would delete. Raises HttpError."""
     _require_deletion(visitor, topic)
     before = next((each for each in Before if each == parameters.get("before", Before.END)), None)
@@ -90,7 +85,7 @@ async def plan_deletion(
     only = whole_number(parameters, "partition")
     if only is not None and only >= len(topic.partitions):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {only}")
-    client = TopicClient(topic, connect)
+    client = TopicClient(topic, visitor.connect)
     try:
         starts = await client.offsets(range(len(topic.partitions)) if only is None else [only], EARLIEST)
         ends = await client.offsets(starts, LATEST)
@@ -116,7 +111,7 @@ async def plan_deletion(
     return DeletionPlan(topic.name, lost, client.notes, emptied, is_everything)
 
 
-async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str, str], connect: Connect) -> None:
+async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str, str]) -> None:
     """Delete the records before the offsets of a plan. The field `offsets` is JSON: {"0": 120, "1": 99}."""
     _require_deletion(visitor, topic)
     require_name(form, topic.name)
@@ -127,7 +122,7 @@ async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str,
     unknown = [partition for partition in offsets if partition >= len(topic.partitions)]
     if unknown:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"topic {topic.name} has no partition {unknown[0]}")
-    client = TopicClient(topic, connect)
+    client = TopicClient(topic, visitor.connect)
     try:
         ends = await client.offsets(offsets, LATEST)
         _require_within(topic, offsets, ends)
@@ -141,11 +136,7 @@ async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str,
 
 def _require_deletion(visitor: Visitor, topic: TopicImage) -> None:
     """Raises HttpError if the visitor may not delete records, or if the topic only has the last one of each key."""
-    visitor.require(DELETE_RECORDS, topic.name)
-    services = visitor.services
-    policy = topic_value(services.config, services.metadata.image.topic_configs(topic.name), "cleanup.policy")
-    assert isinstance(policy, tuple)
-    if "delete" not in policy:
+    if not visitor.view.can_delete_records(topic.name):
         reason = (
             f"{topic.name} keeps the last message of each key. To delete messages, set cleanup.policy to "
             "compact,delete first. To remove one key, send a message with this key and no value"

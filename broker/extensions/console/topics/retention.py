@@ -5,11 +5,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
-from millstream.broker.config import BrokerConfig, topic_value
-from millstream.broker.extensions.console.visitor import Visitor
-from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.extensions.console.gateway.visitor import Visitor
 
-DESCRIBE_TOPIC_CONFIGS = Permission(Resource.TOPIC, Operation.DESCRIBE_CONFIGS)
 # Settings with values above this have no limit.
 UNLIMITED = 2**62
 
@@ -37,14 +34,14 @@ def _limit(value: int) -> float:
     return value if 0 <= value < UNLIMITED else math.inf
 
 
-def topic_retention(visitor: Visitor, config: BrokerConfig, topic: str) -> Retention | None:
+def topic_retention(visitor: Visitor, topic: str) -> Retention | None:
     """The retention settings of a topic. None if the visitor may not see the settings."""
-    if not visitor.may(DESCRIBE_TOPIC_CONFIGS, topic):
+    settings = visitor.view.topic_settings(topic)
+    if settings is None:
         return None
-    own_values = visitor.services.metadata.image.topic_configs(topic)
-    policy = topic_value(config, own_values, "cleanup.policy")
-    time_ms = topic_value(config, own_values, "retention.ms")
-    size_bytes = topic_value(config, own_values, "retention.bytes")
+    policy = settings.value("cleanup.policy")
+    time_ms = settings.value("retention.ms")
+    size_bytes = settings.value("retention.bytes")
     assert isinstance(policy, tuple)
     assert isinstance(time_ms, int)
     assert isinstance(size_bytes, int)

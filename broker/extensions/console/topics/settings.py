@@ -6,15 +6,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
 from millstream.broker.extensions.console.cluster.cluster_views import SettingView
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import table
-from millstream.broker.extensions.console.visitor import Visitor, check
 from millstream.protocol.config_numbers import AlterOperation, ResourceType
-from millstream.protocol.messages.configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-)
+from millstream.protocol.messages.configs import AlterableConfig, AlterConfigsResource, IncrementalAlterConfigsRequest
 
 S = TypeVar("S", bound=SettingView)
 

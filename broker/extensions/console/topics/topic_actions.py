@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from http import HTTPStatus
 
+from millstream.broker.extensions.console.confirmation import require_name
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.parameters import pairs_of, whole_number
-from millstream.broker.extensions.console.visitor import Visitor, check
 from millstream.broker.metadata import TopicImage
-from millstream.broker.network.http import HttpError
-from millstream.broker.text import plain_text
 from millstream.protocol.messages.topics import (
     CreatableTopic,
     CreatableTopicConfig,
@@ -59,9 +57,3 @@ async def add_partitions(visitor: Visitor, topic: TopicImage, form: Form) -> Non
     )
     response = await visitor.call(CreatePartitionsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
     check(response.results[0])
-
-
-def require_name(form: Form, name: str) -> None:
-    # Nobody can type a line break or an invisible mark, so the name also counts as the page shows it.
-    if form.get("confirm", "").strip() not in (name, name.strip(), plain_text(name)):
-        raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed. To confirm it, type its name: {name}")

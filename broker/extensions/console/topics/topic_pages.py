@@ -47,10 +47,10 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
     topic_name_field,
 )
+from millstream.broker.extensions.console.topics.duplicates import duplicate_form, progress_section
 from millstream.broker.extensions.console.topics.record_deletion import deletion_form
 from millstream.broker.extensions.console.topics.retention import Retention
 from millstream.broker.extensions.console.topics.settings import settings_section
-from millstream.broker.extensions.console.topics.topic_copies import copy_form, progress_section
 
 PERMISSIONS_MAX = 100
 
@@ -197,7 +197,7 @@ def topic_page(view: TopicDetails, messages: Messages, query: MessageQuery, *, t
         ),
         _settings_section(view, can_change=can_change),
         _permissions_section(view.permissions),
-        copy_form(row.name) if can_change else None,
+        duplicate_form(row.name) if can_change else None,
         deletion_form(row.name, partition_field(row.partitions, "All")) if can_change else None,
         deletion(f"Delete {row.name}", address("topics", row.name, "delete"), row.name) if can_change else None,
         section="topics",

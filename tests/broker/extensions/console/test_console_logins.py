@@ -122,6 +122,8 @@ def test_node_reads_and_writes_its_own_partitions_without_a_login_between_nodes(
         assert admin.view("/groups/billing")["partitions"][0]["lag"] == 1
         admin.change("/topics/orders/deletion", offsets='{"0": 2}', confirm="orders")
         assert admin.view("/topics/orders")["messages"] == []
+        admin.change("/topics/orders/lines", lines="a\nb")
+        assert [each["value"]["text"] for each in admin.view("/topics/orders?offset=2")["messages"]] == ["a", "b"]
 
 
 def test_hidden_topics_are_not_named_anywhere(broker: BrokerProcess, url: str) -> None:

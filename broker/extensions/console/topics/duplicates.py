@@ -1,9 +1,9 @@
-"""Copies topics: their settings at once, and their messages in the background if wanted.
+"""Duplicates topics: their settings at once, and their messages in the background if wanted.
 
-The messages of each partition are copied in their order, up to the end that it had at the beginning. Keys, headers and
+The messages of each partition are written in their order, up to the end that it had at the beginning. Keys, headers and
 times stay. Messages of open and aborted transactions are left out. The writer is idempotent, so nothing is written
-twice when a leader moves. Copying takes at most half of the time, so that clients are served meanwhile. A copy lives in
-the memory of this node: it ends with the node.
+twice when a leader moves. The work takes at most half of the time, so that clients are served meanwhile. Its
+progress is in the memory of this node: it ends with the node.
 """
 
 from __future__ import annotations
@@ -11,33 +11,34 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from functools import partial
 from http import HTTPStatus
 from typing import TypeVar
 
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.producer import Producer
 from millstream.broker.client.resumable_producer import next_batch
-from millstream.broker.config import topic_value
-from millstream.broker.event_loop.background import growing_pause_s
-from millstream.broker.extensions.console.cluster.cluster_views import CopyProgress
+from millstream.broker.event_loop.background import growing_pause_s, in_worker
+from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
+from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
+from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
 from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
-from millstream.broker.extensions.console.topics.retention import DESCRIBE_TOPIC_CONFIGS
 from millstream.broker.extensions.console.topics.topic_actions import TIMEOUT_MS
-from millstream.broker.extensions.console.visitor import Visitor, check
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.services.end_offsets import LATEST
+from millstream.protocol import KafkaError
 from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from millstream.protocol.messages.transactions import InitProducerIdRequest
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, build_batch, read_batch_header
+from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, read_batch_header
 
 logger = logging.getLogger(__name__)
 
-# Topics that this node copies at the same time, and copies whose result it remembers.
+# Topics that this node duplicates at the same time, and duplicates whose result it remembers.
 RUNNING_MAX = 2
 KEPT_MAX = 20
 # How long the page of a new topic says that it is complete.
@@ -47,9 +48,10 @@ BATCH_BYTES = 512 * 1024
 # How often a step is repeated while leaders move, with growing pauses.
 ATTEMPTS_MAX = 10
 PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
-SEQUENCES = 2**31
+# For each request of the writer, and for its retries.
+WRITE_TIMEOUT_S = 30.0
 # These name partitions and nodes of the original.
-NOT_COPIED = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
+OMITTED_SETTINGS = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
 
 T = TypeVar("T")
 
@@ -58,30 +60,28 @@ class _Stopped(Exception):
     """Duplicating a topic cannot go on. The message says why."""
 
 
-class TopicCopies:
-    def __init__(self, services: Services, connect: Connect) -> None:
-        self._services = services
-        self._connect = connect
-        self._copies: dict[str, _Copy] = {}
+class Duplicates:
+    def __init__(self) -> None:
+        self._duplicates: dict[str, _Duplicate] = {}
         self._beginning = asyncio.Lock()
 
-    def progress(self, topic: TopicImage) -> CopyProgress | None:
+    def progress(self, topic: TopicImage) -> DuplicateProgress | None:
         """How far a topic is that this node fills. None for other topics, and a while after it is complete."""
-        copy = self._copies.get(topic.name)
-        if copy is None or copy.target_id != topic.topic_id or copy.is_history:
+        duplicate = self._duplicates.get(topic.name)
+        if duplicate is None or duplicate.target_id != topic.topic_id or duplicate.is_history:
             return None
-        return copy.progress
+        return duplicate.progress
 
     def stop(self) -> None:
-        for copy in self._copies.values():
-            copy.task.cancel()
+        for duplicate in self._duplicates.values():
+            duplicate.stop()
 
-    def stop_copy(self, visitor: Visitor, topic: str) -> None:
+    def stop_filling(self, visitor: Visitor, topic: str) -> None:
         visitor.require(WRITE_TOPIC, topic)
-        copy = self._copies.get(topic)
-        if copy is None or not copy.progress.is_running:
+        duplicate = self._duplicates.get(topic)
+        if duplicate is None or not duplicate.progress.is_running:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"no messages are being copied to {topic} by this node")
-        copy.task.cancel()
+        duplicate.stop()
 
     async def begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
         """Create the topic `to` with the settings of `source`, and its `messages` if wanted. Returns the name."""
@@ -91,64 +91,55 @@ class TopicCopies:
 
     async def _begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
         name, with_messages = form.get("to", "").strip(), bool(form.get("messages"))
-        visitor.require(DESCRIBE_TOPIC_CONFIGS, source.name)
-        producer_id = -1
+        visitor.require(DESCRIBE_TOPIC_SETTINGS, source.name)
+        settings = visitor.view.topic_settings(source.name)
+        assert settings is not None
         if with_messages:
             visitor.require(READ_TOPIC, source.name)
             visitor.require(WRITE_TOPIC, name)
-            if sum(copy.progress.is_running for copy in self._copies.values()) >= RUNNING_MAX:
+            if sum(duplicate.progress.is_running for duplicate in self._duplicates.values()) >= RUNNING_MAX:
                 reason = f"this node copies {RUNNING_MAX} topics already. Wait until one of them is complete"
                 raise HttpError(HTTPStatus.CONFLICT, reason)
-            producer_id = (await visitor.call(InitProducerIdRequest(transactional_id=None))).producer_id
-        settings = self._services.metadata.image.topic_configs(source.name)
         first = source.partitions[0]
         wanted = CreatableTopic(
             name=name,
             num_partitions=len(source.partitions),
             replication_factor=len(first.replicas) - len(first.removing_replicas),
             configs=[
-                CreatableTopicConfig(name=key, value=value) for key, value in settings.items() if key not in NOT_COPIED
+                CreatableTopicConfig(name=key, value=value)
+                for key, value in settings.own.items()
+                if key not in OMITTED_SETTINGS
             ],
         )
         response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
         check(response.topics[0])
-        if name in self._copies:  # for a former topic with this name
-            self._copies.pop(name).task.cancel()
+        if name in self._duplicates:  # for a former topic with this name
+            self._duplicates.pop(name).stop()
         if with_messages:
-            while len(self._copies) >= KEPT_MAX:
-                del self._copies[next(key for key, copy in self._copies.items() if not copy.progress.is_running)]
+            while len(self._duplicates) >= KEPT_MAX:
+                del self._duplicates[
+                    next(key for key, duplicate in self._duplicates.items() if not duplicate.progress.is_running)
+                ]
             created = response.topics[0].topic_id
-            self._copies[name] = _Copy(self._services, self._connect, visitor, source, name, created, producer_id)
+            self._duplicates[name] = _Duplicate(visitor, source, name, created)
         return name
 
 
-class _Copy:
+class _Duplicate:
     """The messages of one topic."""
 
-    def __init__(
-        self,
-        services: Services,
-        connect: Connect,
-        visitor: Visitor,
-        source: TopicImage,
-        target: str,
-        target_id: bytes,
-        producer_id: int,
-    ) -> None:
-        self.progress = CopyProgress(source.name)
-        self._services = services
-        self._connect = connect
+    def __init__(self, visitor: Visitor, source: TopicImage, target: str, target_id: bytes) -> None:
+        self.progress = DuplicateProgress(source.name)
         self._visitor = visitor
         self._source_id, self.target_id = source.topic_id, target_id
         self._target = target
-        self._producer_id = producer_id
-        # By partition: the sequence number of the next record.
-        self._sequences: dict[int, int] = {}
-        self._clients: dict[bytes, TopicClient] = {}
+        self._writer = visitor.blocking_client(WRITE_TIMEOUT_S)
+        self._producers: dict[Compression, Producer] = {}
+        self._reader = TopicClient(source, visitor.connect)
         loop = asyncio.get_running_loop()
         self._clock = loop.time
         self._ended_s = 0.0
-        self.task = loop.create_task(self._run(), name=f"copy of {source.name}")
+        self._task = loop.create_task(self._run(), name=f"duplicate of {source.name}")
 
     @property
     def is_history(self) -> bool:
@@ -156,52 +147,48 @@ class _Copy:
         is_complete = not self.progress.is_running and not self.progress.error
         return is_complete and self._clock() > self._ended_s + SHOWN_S
 
+    def stop(self) -> None:
+        self._task.cancel()
+        self._writer.interrupt()
+
     async def _run(self) -> None:
         progress = self.progress
         error = "it ended unexpectedly, see the log of this node"
         try:
-            starts, ends = await self._retry(self._source_id, _ranges)
+            starts, ends = await self._retry(_ranges)
             progress.total = sum(ends[partition] - starts[partition] for partition in ends)
             for partition, end in ends.items():
-                await self._copy_partition(partition, starts[partition], end)
+                await self._fill_partition(partition, starts[partition], end)
             error = ""
-        except (_Stopped, HttpError) as stopped:
+        except (_Stopped, HttpError, ClientError, KafkaError) as stopped:
             error = str(stopped)
         except asyncio.CancelledError:
             error = "somebody stopped it"
             raise
         except Exception:  # nobody awaits this task
-            logger.exception("copying topic %s to %s failed", progress.source, self._target)
+            logger.exception("duplicating topic %s to %s failed", progress.source, self._target)
         finally:
             progress.is_running, progress.error = False, error
             self._ended_s = self._clock()
-            for client in self._clients.values():
-                client.close()
+            self._writer.close()
+            self._reader.close()
 
-    async def _copy_partition(self, partition: int, offset: int, end: int) -> None:
+    async def _fill_partition(self, partition: int, offset: int, end: int) -> None:
         while offset < end:
             began_s = self._clock()
-            # Permissions can change meanwhile.
-            self._visitor.require(READ_TOPIC, self.progress.source)
-            self._visitor.require(WRITE_TOPIC, self._target)
             fetched = await self._fetch(partition, offset, end)
-            part, batches, compression = await asyncio.to_thread(
-                _read, fetched, partition, offset, end, self._batch_bytes()
-            )
+            bytes_max = min(BATCH_BYTES, self._visitor.view.batch_bytes_max(self._target))
+            part, batches, compression = await asyncio.to_thread(_read, fetched, partition, offset, end, bytes_max)
             if part.notes:
                 raise _Stopped(f"partition {partition}: {part.notes[0]}")
             for records in batches:
-                await self._write(partition, records, compression)
+                if self._visitor.view.topic_with_id(self.target_id) is None:
+                    raise _Stopped("a topic was deleted")
+                await in_worker(self._write, partition, records, compression)
             self.progress.done += part.next_offset - offset
             offset = part.next_offset
             quota_wait_s = self._visitor.quota_wait_ms(part.size_bytes) / 1000
             await asyncio.sleep(max(quota_wait_s, self._clock() - began_s))
-
-    def _batch_bytes(self) -> int:
-        own_values = self._services.metadata.image.topic_configs(self._target)
-        bytes_max = topic_value(self._services.config, own_values, "max.message.bytes")
-        assert isinstance(bytes_max, int)
-        return min(BATCH_BYTES, bytes_max)
 
     async def _fetch(self, partition: int, offset: int, end: int) -> Fetched:
         """Batches from `offset` on, or from the first one that retention has left."""
@@ -220,43 +207,45 @@ class _Copy:
                 return None
             return fetched
 
-        return await self._retry(self._source_id, fetch)
+        return await self._retry(fetch)
 
-    async def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
-        sequence = self._sequences.get(partition, 0)
-        batch = await asyncio.to_thread(
-            build_batch,
-            records,
-            compression=compression,
-            producer_id=self._producer_id,
-            producer_epoch=0,
-            base_sequence=sequence,
+    def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
+        """Runs on a worker thread."""
+        if compression not in self._producers:
+            self._producers[compression] = Producer(self._writer, self._target, compression=compression)
+        producer = self._producers[compression]
+        refused = producer.write_all(
+            partial(
+                producer.add,
+                each.key,
+                each.value,
+                each.headers,
+                partition=partition,
+                timestamp=each.timestamp,
+                number=each.offset,
+            )
+            for each in records
         )
-        await self._retry(self.target_id, lambda client: client.produce(partition, batch))
-        self._sequences[partition] = (sequence + len(records)) % SEQUENCES
-        self.progress.messages += len(records)
+        self.progress.messages += len(records) - len(refused)
+        if refused:
+            raise _Stopped(f"Partition {partition} refused the message: {refused[min(refused)]}.")
 
-    async def _retry(self, topic_id: bytes, step: Callable[[TopicClient], Awaitable[T | None]]) -> T:
-        """The result of `step`, which returns None if it failed, for example while a leader moves."""
+    async def _retry(self, step: Callable[[TopicClient], Awaitable[T | None]]) -> T:
+        """The result of `step` on the source, which returns None if it failed, for example while a leader moves."""
         reason = "a topic was deleted"
         for attempt in range(1, ATTEMPTS_MAX + 1):
-            topic = self._services.metadata.image.topics_by_id.get(topic_id)
-            if topic is not None:
-                result = await step(self._client(topic))
+            topic = self._visitor.view.topic_with_id(self._source_id)
+            # This node may not know the new topic yet.
+            if topic is not None and self._visitor.view.topic_with_id(self.target_id) is not None:
+                if self._reader.topic is not topic or self._reader.notes:  # leaders have changed, or one did not answer
+                    self._reader.close()
+                    self._reader = TopicClient(topic, self._visitor.connect)
+                result = await step(self._reader)
                 if result is not None:
                     return result
-                reason = " ".join(self._clients[topic_id].notes) or "the last messages cannot be read"
+                reason = " ".join(self._reader.notes) or "the last messages cannot be read"
             await asyncio.sleep(growing_pause_s(attempt, PAUSE_S, PAUSE_S_MAX))
         raise _Stopped(reason)
-
-    def _client(self, topic: TopicImage) -> TopicClient:
-        """The client for a topic. It is replaced if leaders have changed, or if one did not answer."""
-        client = self._clients.get(topic.topic_id)
-        if client is None or client.topic is not topic or client.notes:
-            if client is not None:
-                client.close()
-            client = self._clients[topic.topic_id] = TopicClient(topic, self._connect)
-        return client
 
 
 async def _ranges(client: TopicClient) -> tuple[dict[int, int], dict[int, int]] | None:
@@ -294,7 +283,7 @@ def _compression(fetched: Fetched) -> Compression:
     return Compression.NONE
 
 
-def copy_form(topic: str) -> Html:
+def duplicate_form(topic: str) -> Html:
     return action(
         "Copy this topic",
         address("topics", topic, "duplicate"),
@@ -310,7 +299,7 @@ def copy_form(topic: str) -> Html:
     )
 
 
-def progress_section(topic: str, progress: CopyProgress, *, can_change: bool) -> Html:
+def progress_section(topic: str, progress: DuplicateProgress, *, can_change: bool) -> Html:
     """The progress of duplicating a topic, for the top of the new topic's page."""
     source = element("a", progress.source, href=address("topics", progress.source))
     if progress.is_running:

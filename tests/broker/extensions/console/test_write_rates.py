@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from millstream.broker.extensions.console.topics.partition_logs import AGE_MAX_S, WriteRates
+from millstream.broker.extensions.console.gateway.partition_logs import AGE_MAX_S, WriteRates
 
 TOPIC = b"1" * 16
 

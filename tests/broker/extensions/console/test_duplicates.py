@@ -1,4 +1,4 @@
-"""Copies of topics with the console: their settings and their messages."""
+"""Duplicates of topics with the console: their settings and their messages."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ def messages(cluster: millstream.Cluster, topic: str, partition: int, count: int
     return [(each.key(), each.value(), each.headers(), each.timestamp()) for each in found]
 
 
-def test_copy_has_the_settings_and_all_committed_messages(cluster: millstream.Cluster, console: ConsoleClient) -> None:
+def test_duplicate_has_the_settings_and_all_committed_messages(
+    cluster: millstream.Cluster, console: ConsoleClient
+) -> None:
     cluster.create_topic("original", partitions=2, configs={"retention.ms": 3_600_000, "max.message.bytes": 50_000})
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": "t", "compression.type": "zstd"})
     producer.init_transactions(60)
@@ -49,7 +51,9 @@ def test_copy_has_the_settings_and_all_committed_messages(cluster: millstream.Cl
 
 
 @pytest.mark.exhaustive
-def test_copy_goes_on_when_messages_are_deleted_meanwhile(cluster: millstream.Cluster, console: ConsoleClient) -> None:
+def test_duplicate_goes_on_when_messages_are_deleted_meanwhile(
+    cluster: millstream.Cluster, console: ConsoleClient
+) -> None:
     cluster.create_topic("short", partitions=2, configs={"max.message.bytes": 50_000})
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "batch.size": 20_000})
     for number in range(4_000):
@@ -67,7 +71,7 @@ def test_copy_goes_on_when_messages_are_deleted_meanwhile(cluster: millstream.Cl
     assert copying["messages"] >= 2_500
 
 
-def test_copy_without_messages_is_empty(cluster: millstream.Cluster, console: ConsoleClient) -> None:
+def test_duplicate_without_messages_is_empty(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("form", partitions=3)
     console.change("/topics/form/duplicate", to="form2")
     page = console.view("/topics/form2")
@@ -77,7 +81,7 @@ def test_copy_without_messages_is_empty(cluster: millstream.Cluster, console: Co
 
 
 @pytest.mark.exhaustive
-def test_copy_has_every_message_once_when_a_node_is_lost_meanwhile() -> None:
+def test_duplicate_has_every_message_once_when_a_node_is_lost_meanwhile() -> None:
     with millstream.Cluster(nodes=3, settings={"admin.port": 0}) as cluster:
         console = ConsoleClient(console_url(cluster.directory / "node-1" / "node.log"))
         cluster.create_topic("original", partitions=3)

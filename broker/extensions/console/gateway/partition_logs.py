@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.messages.topic_client import EARLIEST
-from millstream.broker.extensions.console.nodes import ask_nodes
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection
 from millstream.broker.services import Services

@@ -1,0 +1,89 @@
+"""The blocking client of `broker/client`, on the connections of a visitor. A worker thread uses it."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar
+
+from millstream.broker.client.client import Bootstrap, Client
+from millstream.broker.client.connection import Address, Connection
+from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
+from millstream.broker.handlers import APIS
+from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.services.end_offsets import Connect
+from millstream.protocol import Request, Response
+
+# The event loop ends a request after its timeout. A thread waits so much longer, in case the loop has stopped.
+MARGIN_S = 1.0
+
+R = TypeVar("R", bound=Response)
+
+
+class BlockingClient(Client):
+    """Create it on the event loop's thread. Its requests raise HttpError if the visitor lacks a permission."""
+
+    def __init__(self, connect: Connect, node_id: int, timeout_s: float) -> None:
+        super().__init__(Bootstrap([], timeout_s))
+        self._has_connected = True
+        self._connect_to = connect
+        self._loop = asyncio.get_running_loop()
+        self._is_interrupted = False
+        self._own = self._connection_to(node_id)
+
+    def any(self) -> Connection:
+        if self._is_interrupted:
+            raise ClientError("it was stopped")
+        return self._own
+
+    def interrupt(self) -> None:
+        """Let the thread fail at its next attempt to find a broker."""
+        self._is_interrupted = True
+        self._leaders.clear()
+
+    def _new_connection(self, address: Address) -> Connection:
+        if address not in self._brokers.values():
+            self.metadata([])
+        for node_id, known in self._brokers.items():
+            if known == address:
+                return self._connection_to(node_id)
+        raise Unreachable(f"no active node has the address {address[0]}:{address[1]}")
+
+    def _connection_to(self, node_id: int) -> Connection:
+        return _Connection(self._connect_to, node_id, self._loop, self._bootstrap.timeout_s)
+
+
+class _Connection(Connection):
+    """It has no socket: the event loop sends its requests."""
+
+    def __init__(self, connect: Connect, node_id: int, loop: asyncio.AbstractEventLoop, timeout_s: float) -> None:
+        self.address = f"node {node_id}"
+        self.api_versions = {key: (api.min_version, api.max_version) for key, api in APIS.items()}
+        self._connect = connect
+        self._node_id = node_id
+        self._loop = loop
+        self._timeout_s = timeout_s
+        self._peer: PeerConnection | None = None
+
+    def send(
+        self, request: Request, response_class: type[R], *, max_version: int | None = None, extra_wait_s: float = 0.0
+    ) -> R:
+        key, timeout_s = request.__schema__.api, self._timeout_s + extra_wait_s
+        assert key is not None
+        version = self.version(key, max_version=max_version)
+
+        async def send() -> R:
+            self._peer = self._peer or self._connect(self._node_id, "console")
+            return await self._peer.send(request, response_class, version=version, timeout_ms=timeout_s * 1000)
+
+        sending = asyncio.run_coroutine_threadsafe(send(), self._loop)
+        try:
+            return sending.result(timeout_s + MARGIN_S)
+        except TimeoutError:
+            sending.cancel()
+            raise TimedOut(f"{self.address} did not respond in time") from None
+        except PeerUnreachable as error:
+            raise Unreachable(f"{self.address} did not answer: {error}") from None
+
+    def close(self) -> None:
+        if self._peer is not None:
+            self._loop.call_soon_threadsafe(self._peer.close)

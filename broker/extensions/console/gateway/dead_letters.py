@@ -1,0 +1,61 @@
+"""Reads the failed jobs of a share group, and gives them back.
+
+Both need the progress of earlier runs and the original records, which the visitor need not be allowed to read. So the
+requests have the permissions of the node, and the visitor is checked here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing
+from http import HTTPStatus
+from itertools import islice
+from typing import TypeVar
+
+from millstream.broker.client.dead_letters import DeadLetter, DeadLetterQueue, Outcome
+from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.network.http import HttpError
+from millstream.broker.security import READ_GROUP, READ_TOPIC, WRITE_TOPIC
+
+CLIENT_TIMEOUT_S = 5.0
+
+T = TypeVar("T")
+
+
+class DeadLetters:
+    """Its methods raise HttpError, ClientError and KafkaError."""
+
+    def __init__(self, node: Visitor) -> None:
+        self._node = node
+
+    async def first(self, visitor: Visitor, group: str, count: int, until_s: float) -> list[DeadLetter]:
+        """Up to `count` letters that are not back yet. See `DeadLetterQueue.letters`."""
+        return await self._run(visitor, group, lambda queue: list(islice(queue.letters(until_s), count)))
+
+    async def give_back(self, visitor: Visitor, group: str, wanted: str, count: int) -> Outcome:
+        """Write up to `count` letters back to their topics. `wanted` names one letter, or is empty for all."""
+        visitor.require(READ_GROUP, f"{group}-redrive")
+        loop = asyncio.get_running_loop()
+
+        async def check_sources(topics: set[str]) -> None:
+            for source in topics:
+                visitor.require(WRITE_TOPIC, source)
+
+        def give(queue: DeadLetterQueue) -> Outcome:
+            chosen = list(islice((letter for letter in queue.letters() if wanted in ("", letter.name)), count))
+            # Only the event loop may use the authorizer.
+            asyncio.run_coroutine_threadsafe(check_sources({letter.source[0] for letter in chosen}), loop).result()
+            return queue.give_back(chosen, lambda _: None)
+
+        return await self._run(visitor, group, give)
+
+    async def _run(self, visitor: Visitor, group: str, work: Callable[[DeadLetterQueue], T]) -> T:
+        """Run `work` in a thread, because the client blocks."""
+        topic = visitor.view.dead_letter_topic(group)
+        if not topic:
+            raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
+        visitor.require(READ_TOPIC, topic)
+        with closing(self._node.blocking_client(CLIENT_TIMEOUT_S)) as client:
+            return await in_worker(lambda: work(DeadLetterQueue(client, group, topic)))

@@ -1,0 +1,43 @@
+"""Logs visitors in, and holds what all their visits share."""
+
+from __future__ import annotations
+
+from millstream.broker.extensions.admin.console_access import needs_login
+from millstream.broker.extensions.admin.group_metrics import LagReader
+from millstream.broker.extensions.admin.own_node import connect_to_any
+from millstream.broker.extensions.admin.page_slices import PageSlices
+from millstream.broker.extensions.admin.sources import MetricsSources
+from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
+from millstream.broker.extensions.console.gateway.dead_letters import DeadLetters
+from millstream.broker.extensions.console.gateway.partition_logs import LogReader
+from millstream.broker.extensions.console.gateway.totals import Totals
+from millstream.broker.extensions.console.gateway.traffic import TrafficHistory
+from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
+from millstream.broker.extensions.schemas.value_decoding import SchemaCache
+from millstream.broker.network.http import HttpRequest
+from millstream.broker.request import Session, internal_session
+from millstream.broker.services.http_logins import HttpLogins
+
+
+class Gateway:
+    def __init__(self, sources: MetricsSources) -> None:
+        services = sources.services
+        self._sources = sources
+        self._logins = HttpLogins(services, "console", is_needed=needs_login(services.config))
+        self._connect_clusters = ConnectClusters(services.config.connect_url)
+        self.can_change = services.config.admin_console_changes_enable
+        self.slices = PageSlices()
+        connect = connect_to_any(services)
+        self.logs = LogReader(services, connect, self.slices)
+        self.lags = LagReader(services, connect, self.slices)
+        self.totals = Totals(services, self.logs, self.slices)
+        self.traffic = TrafficHistory(services, sources.appended, sources.meter.commits)
+        self.schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S)
+        self.dead_letters = DeadLetters(self._visitor(internal_session(services.node_id)))
+
+    async def log_in(self, request: HttpRequest) -> Visitor:
+        """Raises HttpError if a login is needed, and the request has no valid one."""
+        return self._visitor(await self._logins.session(request))
+
+    def _visitor(self, session: Session) -> Visitor:
+        return Visitor(self._sources.services, session, self._sources.ask_registry, self._connect_clusters)

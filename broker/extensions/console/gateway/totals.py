@@ -1,0 +1,118 @@
+"""The nodes, and sums over all topics. They name no topic, so every visitor may see them."""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from dataclasses import dataclass
+
+from millstream.broker.config.node_settings import BETWEEN_PROCESSES
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.extensions.console.gateway.nodes import disks
+from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
+from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.metadata import NO_LEADER, BrokerRegistration
+from millstream.broker.services import Services
+
+# With more topics, the overview does not measure their rates. It does not show them, so they must not slow it down.
+RATES_MAX = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class NodeView:
+    """One node in the list of nodes.
+
+    The sizes of its disk are None if the node did not answer, or if the visitor may not see them."""
+
+    node_id: int
+    address: str
+    state: str
+    is_controller: bool
+    partitions_led: int
+    disk_total_bytes: int | None = None
+    disk_usable_bytes: int | None = None
+
+
+@dataclass(slots=True)
+class Overview:
+    """The first page. `problems` are sentences. Internal topics count for everything but `topics` and `records`."""
+
+    cluster_id: str
+    node_id: int
+    nodes: list[NodeView]
+    problems: list[str]
+    topics: int = 0
+    partitions: int = 0
+    internal_partitions: int = 0
+    records: int = 0
+    size_bytes: int = 0
+    offline_partitions: int = 0
+    under_replicated_partitions: int = 0
+
+
+class Totals:
+    def __init__(self, services: Services, reader: LogReader, slices: Slices) -> None:
+        self._services = services
+        self._reader = reader
+        self._slices = slices
+
+    async def nodes(self) -> list[NodeView]:
+        """Without the sizes of their disks."""
+        return await self._slices.run(_node_views(self._services))
+
+    async def overview(self, visitor: Visitor) -> Overview:
+        topics = list(self._services.metadata.image.topics_by_name.values())
+        # The list of topics, which most people visit next, then has rates at once.
+        read = self._reader.read_with_rates if len(topics) <= RATES_MAX else self._reader.read
+        # At once, so that a node that does not answer costs its time limit only once.
+        logs, found, sizes = await asyncio.gather(read(topics), visitor.findings(self._slices), disks(visitor))
+        nodes = [with_disk(node, *sizes.get(node.node_id, (None, None))) for node in await self.nodes()]
+        return await self._slices.run(_overview(self._services, logs, [finding.text for finding in found], nodes))
+
+
+def _node_views(services: Services) -> Steps[list[NodeView]]:
+    image = services.metadata.image
+    led = dict.fromkeys(image.brokers, 0)
+    for topic in image.topics_by_name.values():
+        for partition in topic.partitions:
+            if partition.leader in led:
+                led[partition.leader] += 1
+        yield
+    return [
+        NodeView(node_id, _address(broker), _state(broker), services.controller.leader_id == node_id, led[node_id])
+        for node_id, broker in sorted(image.brokers.items())
+    ]
+
+
+def with_disk(node: NodeView, total_bytes: int | None, usable_bytes: int | None) -> NodeView:
+    return dataclasses.replace(node, disk_total_bytes=total_bytes, disk_usable_bytes=usable_bytes)
+
+
+def _overview(services: Services, logs: PartitionLogs, problems: list[str], nodes: list[NodeView]) -> Steps[Overview]:
+    """In a large cluster, this must be fast, so it makes no row for each topic."""
+    view = Overview(services.cluster_id, services.node_id, nodes, [*problems, *logs.notes])
+    for topic in services.metadata.image.topics_by_name.values():
+        view.topics += not topic.internal
+        view.partitions += len(topic.partitions)
+        view.internal_partitions += len(topic.partitions) if topic.internal else 0
+        for assigned in topic.partitions:
+            view.offline_partitions += assigned.leader == NO_LEADER
+            view.under_replicated_partitions += len(assigned.isr) < len(assigned.replicas)
+            log = logs.found.get((topic.name, assigned.partition))
+            if log is not None:
+                view.size_bytes += log.size_bytes
+                view.records += 0 if topic.internal else max(0, log.end_offset - log.start_offset)
+        yield
+    return view
+
+
+def _address(broker: BrokerRegistration) -> str:
+    return ", ".join(
+        f"{host}:{port}" for listener, (host, port) in broker.endpoints.items() if listener != BETWEEN_PROCESSES
+    )
+
+
+def _state(broker: BrokerRegistration) -> str:
+    if broker.fenced:
+        return "not reachable"
+    return "stopping" if broker.in_controlled_shutdown else "active"

@@ -1,0 +1,128 @@
+"""What this node has in memory, as far as one user may see it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from millstream.broker.config import BrokerConfig, parse_super_users, topic_value
+from millstream.broker.config.describe import DescribedConfig, describe_topic
+from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.extensions.console.gateway.permissions import (
+    DELETE_RECORDS,
+    DESCRIBE_TOPIC_SETTINGS,
+    Permissions,
+)
+from millstream.broker.metadata import BrokerRegistration, MetadataImage, TopicImage
+from millstream.broker.security import (
+    ALTER_CLUSTER,
+    DESCRIBE_CLUSTER,
+    DESCRIBE_GROUP,
+    DESCRIBE_TOPIC,
+    WRITE_TOPIC,
+    AuditLog,
+    Authorizer,
+    Permission,
+    Resource,
+)
+from millstream.broker.services import Services
+from millstream.protocol.config_numbers import ResourceType
+
+
+@dataclass(frozen=True, slots=True)
+class TopicSettings:
+    """The settings of one topic. `own` are those that it does not inherit from the broker."""
+
+    own: Mapping[str, str]
+    _inherited: BrokerConfig
+
+    def value(self, name: str) -> object:
+        return topic_value(self._inherited, self.own, name)
+
+    def with_defaults(self) -> list[tuple[DescribedConfig, DescribedConfig]]:
+        """Each setting, and the same one of a topic without settings of its own."""
+        return list(zip(describe_topic(self._inherited, self.own), describe_topic(self._inherited, {}), strict=True))
+
+
+class ClusterView:
+    """Lists leave out what the user may not see. Other methods raise HttpError for it, whether it exists or not."""
+
+    def __init__(self, services: Services, permissions: Permissions) -> None:
+        self._services = services
+        self._permissions = permissions
+        self.node_id = services.node_id
+        self.has_authorizer = services.authorizer is not None
+
+    def now_ms(self) -> int:
+        return self._services.clock.now_ms()
+
+    @property
+    def brokers(self) -> Mapping[int, BrokerRegistration]:
+        return self._services.metadata.image.brokers
+
+    def active_nodes(self) -> list[int]:
+        """The brokers that can answer."""
+        return [node_id for node_id, broker in sorted(self.brokers.items()) if not broker.fenced]
+
+    def topics(self) -> Steps[list[TopicImage]]:
+        topics = list(self._services.metadata.image.topics_by_name.values())
+        return self._permissions.visible(topics, DESCRIBE_TOPIC, "name")
+
+    def topic(self, name: str, permission: Permission = DESCRIBE_TOPIC) -> TopicImage | None:
+        """None if it does not exist. `permission` is what the user wants to do with it."""
+        assert permission.resource is Resource.TOPIC
+        self._permissions.require(permission, name)
+        return self._services.metadata.image.topic(name)
+
+    def topic_with_id(self, topic_id: bytes, permission: Permission = DESCRIBE_TOPIC) -> TopicImage | None:
+        topic = self._services.metadata.image.topics_by_id.get(topic_id)
+        return None if topic is None else self.topic(topic.name, permission)
+
+    def topic_settings(self, name: str) -> TopicSettings | None:
+        """None if the user may not see them."""
+        return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
+
+    def can_delete_records(self, topic: str) -> bool:
+        """Whether the topic's cleanup policy allows it. For users who may delete its records."""
+        self._permissions.require(DELETE_RECORDS, topic)
+        policy = self._settings(topic).value("cleanup.policy")
+        assert isinstance(policy, tuple)
+        return "delete" in policy
+
+    def batch_bytes_max(self, topic: str) -> int:
+        """The largest batch that the topic accepts. For users who may write to it."""
+        self._permissions.require(WRITE_TOPIC, topic)
+        bytes_max = self._settings(topic).value("max.message.bytes")
+        assert isinstance(bytes_max, int)
+        return bytes_max
+
+    def dead_letter_topic(self, group: str) -> str:
+        """Empty if the group does not keep its failed jobs."""
+        self._permissions.require(DESCRIBE_GROUP, group)
+        return self._services.metadata.image.resource_configs(ResourceType.GROUP, group).get(DEAD_LETTER_QUEUE, "")
+
+    def whole(self, permission: Permission) -> MetadataImage:
+        """All metadata, for pages about the whole cluster. As in Kafka, its ACLs and moves can name any topic."""
+        assert permission in (DESCRIBE_CLUSTER, ALTER_CLUSTER)
+        self._permissions.require(permission)
+        return self._services.metadata.image
+
+    def new_authorizer(self) -> Authorizer:
+        """An authorizer with the settings of this node and without ACLs, to try out a change."""
+        self._permissions.require(DESCRIBE_CLUSTER)
+        config = self._services.config
+        return Authorizer(
+            AuditLog(self._services.clock),
+            super_users=parse_super_users(config.super_users),
+            allow_if_no_acl=config.allow_everyone_if_no_acl_found,
+        )
+
+    def replicas_here(self) -> tuple[str, Iterator[tuple[str, int, int]]]:
+        """This node's data directory, and the topic, partition and size of each replica, as in DescribeLogDirs."""
+        self._permissions.require(DESCRIBE_CLUSTER)
+        replicas = ((each.topic, each.index, each.log.size_bytes) for each in tuple(self._services.partitions))
+        return self._services.logs.data_directory, replicas
+
+    def _settings(self, topic: str) -> TopicSettings:
+        return TopicSettings(self._services.metadata.image.topic_configs(topic), self._services.config)

@@ -1,0 +1,145 @@
+"""No page shows what its visitor may not see, and no action changes anything without a permission.
+
+The addresses come from the tables in console.py and actions.py, so new ones are tested, too.
+"""
+
+from __future__ import annotations
+
+import re
+import urllib.error
+from collections.abc import Iterator
+from types import ModuleType
+from urllib.parse import parse_qsl
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from support.processes.broker_process import BrokerProcess
+from support.processes.console_client import ConsoleClient, console_url
+
+from millstream.broker.cluster import write_first_users
+from millstream.broker.extensions.admin.admin_port import CONSOLE_PATHS
+from millstream.broker.extensions.console import actions, console
+from millstream.wal import OsFilesystem
+
+pytestmark = pytest.mark.slow
+
+PASSWORD = "password"
+# Visitors know this name of a topic, a group and a subject. Everything else has "secret" in it.
+KNOWN = "known"
+SECRETS = {f"secret-{kind}" for kind in ("topic", "group", "transaction", "subject", "user", "key", "value")}
+# "stranger" has no permission. "observer" may describe the known topic and group, and so gets further.
+each_visitor = pytest.mark.parametrize("user", ["stranger", "observer"])
+QUERIES = ("", "?q=secr&to=earliest&before=end&action=pause", "?partition=0&offset=0&internal=true&sort=size")
+ACL = {"principal": "User:observer", "host": "*", "permission": "allow", "pattern": "literal", "operation": "describe"}
+# Valid fields for all actions, but for those in `FORMS`.
+FORM = ACL | dict(
+    parse_qsl(
+        "name=known&resource=topic&confirm=known&topic=known&to=known&subject=known&partitions=2&value=1000&lines=a&"
+        'offsets={"0": 1}&paused=true&action=pause&level=NONE&schema="int"&password=new&user=admin&throttle=1000&'
+        "quota=producer_byte_rate&sentence=stranger may read every topic"
+    )
+)
+FORMS = {
+    "/topics": {"name": "new"},
+    "/topics/known/settings": {"name": "retention.ms"},
+    "/topics/known/duplicate": {"to": "new"},
+    "/nodes/1/settings": {"name": "log.cleaner.backoff.ms"},
+    "/groups/known/offsets": {"offsets": '{"known": {"0": 1}}'},
+    "/moves": {"replicas": '{"known": {"0": [1]}}'},
+    "/access/users/delete": {"name": "secret-user", "confirm": "secret-user"},
+}
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    settings = {
+        "admin.port": "0",
+        "schema.registry.enable": "true",
+        "schema.registry.port": "0",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256",
+        "security.inter.broker.protocol": "PLAINTEXT",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:admin;User:ANONYMOUS",
+    }
+    broker = BrokerProcess(tmp_path_factory.mktemp("secured"), settings)
+    users = dict.fromkeys(("admin", "stranger", "observer", "secret-user"), PASSWORD)
+    write_first_users(OsFilesystem(), str(broker.data_directory), users, ["SCRAM-SHA-256"])
+    with broker:
+        address = console_url(broker.log_path)
+        fill(ConsoleClient(address, ("admin", PASSWORD)), broker.bootstrap)
+        yield address
+
+
+def fill(admin: ConsoleClient, bootstrap: str) -> None:
+    topics = (KNOWN, "secret-topic")
+    for name in topics:
+        admin.change("/topics", name=name)
+        admin.change(f"/topics/{name}/messages", key="secret-key", value="secret-value")
+    for name in (KNOWN, "secret-subject"):
+        admin.change("/schemas", subject=name, schema='"string"')
+    for name in (KNOWN, "secret-group"):
+        consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": name})
+        consumer.commit(offsets=[TopicPartition(topic, 0, 0) for topic in topics], asynchronous=False)
+        consumer.close()
+    Producer({"bootstrap.servers": bootstrap, "transactional.id": "secret-transaction"}).init_transactions(60)
+    for resource in ("topic", "group"):
+        admin.change("/access/acls", **ACL, resource=resource, name=KNOWN)
+
+
+def addresses(module: ModuleType) -> list[str]:
+    """The paths in the first column of the module's table."""
+    cells = re.findall(r"(?m)^\| (/[^|]*) \|", module.__doc__ or "")
+    paths = [path for cell in cells for path in cell.split(", ")]
+    return [re.sub("NAME|SUBJECT|CLUSTER", KNOWN, path).replace("ID", "1") for path in paths]
+
+
+def secrets_seen(visitor: ConsoleClient, paths: list[str]) -> set[str]:
+    """In pages, JSON and errors."""
+    seen = set()
+    for path in paths:
+        for query in QUERIES:
+            for accepted in ("text/html", "application/json"):
+                try:
+                    text = visitor.page(path + query, Accept=accepted)
+                except urllib.error.HTTPError as error:
+                    with error:
+                        text = error.read().decode()
+                    assert error.code < 500, (path, query, text)
+                seen |= set(re.findall(r"secret-[a-z]+", text))
+    return seen
+
+
+def state(admin: ConsoleClient) -> list[object]:
+    topic = admin.view(f"/topics/{KNOWN}")
+    return [
+        [(each["name"], each["partitions"], each["records"]) for each in admin.view("/topics")["topics"]],
+        topic["settings"],
+        [each["committed_offset"] for each in admin.view(f"/groups/{KNOWN}")["partitions"]],
+        admin.view("/nodes/1")["settings"],
+        *[admin.view(path) for path in ("/access", "/schemas", f"/schemas/{KNOWN}", "/moves")],
+    ]
+
+
+def test_pages_have_all_secrets_for_a_super_user(url: str) -> None:
+    pages = addresses(console)
+    assert {path.split("/")[1] for path in pages} == CONSOLE_PATHS
+    ending = [path for path in pages if not path.endswith("/events")]
+
+    assert secrets_seen(ConsoleClient(url, ("admin", PASSWORD)), ending) == SECRETS
+
+
+@each_visitor
+def test_no_page_has_a_name_or_record_that_the_visitor_may_not_see(url: str, user: str) -> None:
+    assert secrets_seen(ConsoleClient(url, (user, PASSWORD)), addresses(console)) == set()
+
+
+@each_visitor
+def test_every_action_is_refused_and_changes_nothing_without_a_permission(url: str, user: str) -> None:
+    admin, visitor = ConsoleClient(url, ("admin", PASSWORD)), ConsoleClient(url, (user, PASSWORD))
+    paths, before = addresses(actions), state(admin)
+    assert FORMS.keys() <= set(paths)
+
+    refusals = {path: visitor.refusal(path, FORM | FORMS.get(path, {})) for path in paths}
+
+    assert {path: each for path, each in refusals.items() if each[0] != 403 or "secret-t" in each[1]} == {}
+    assert state(admin) == before

@@ -1,0 +1,194 @@
+"""The permissions of a console's visitor also apply to the partitions, groups and transactions of other nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import count
+from pathlib import Path
+
+import pytest
+from confluent_kafka import Consumer, Producer, TopicPartition
+from support.processes.broker_process import BrokerProcess
+from support.processes.cluster_process import ClusterProcess
+from support.processes.console_client import ConsoleClient, console_url
+from support.processes.raw_client import RawClient
+from support.waiting import wait_until
+
+from millstream.protocol import ErrorCode
+from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
+from millstream.protocol.messages.topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
+
+pytestmark = pytest.mark.slow
+
+TIMEOUT_S = 60
+PASSWORD = "secret"
+USERS = "org.apache.kafka.common.security.plain.PlainLoginModule required " + " ".join(
+    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice", "bob")
+)
+# Node 1 has the console.
+OTHER = 2
+each_node = pytest.mark.parametrize("node", [1, OTHER], ids=["own", "other"])
+
+
+class SecuredCluster(ClusterProcess):
+    """Nodes and Kafka clients need no login."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory, settings={"offsets.topic.num.partitions": "3"})
+
+    def _node(self, node_id: int) -> BrokerProcess:
+        node = super()._node(node_id)
+        node.settings["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+        node.settings["super.users"] = "User:ANONYMOUS;User:admin"
+        if node_id == 1:
+            node.settings["listeners"] += ",SASL_PLAINTEXT://127.0.0.1:0"
+            node.settings |= {
+                "admin.port": "0",
+                "sasl.enabled.mechanisms": "PLAIN",
+                "listener.name.sasl_plaintext.plain.sasl.jaas.config": f"{USERS};",
+            }
+        return node
+
+    def console(self, user: str) -> ConsoleClient:
+        return ConsoleClient(console_url(self.nodes[1].log_path), (user, PASSWORD))
+
+    def allow(self, user: str, operation: str, resource: str, name: str, host: str = "*") -> None:
+        acl = {"principal": f"User:{user}", "host": host, "permission": "allow", "pattern": "literal"}
+        self.console("admin").change("/access/acls", **acl, operation=operation, resource=resource, name=name)
+
+    def create(self, name: str, leader: int) -> str:
+        """A topic with one message."""
+        assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=[leader])
+        topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=[assignment])
+        with RawClient(self.nodes[1].bootstrap) as client:
+            [created] = client.call(CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_S * 1000), version=7).topics
+        assert created.error_code == ErrorCode.NONE
+        self.wait_until_applied()
+        producer = Producer({"bootstrap.servers": self.bootstrap})
+        producer.produce(name, b"first")
+        assert producer.flush(TIMEOUT_S) == 0
+        return name
+
+    def group_at(self, coordinator: int, prefix: str, topics: list[str]) -> str:
+        """A group with offsets of these topics."""
+        for number in count():
+            name = f"{prefix}-{number}"
+            consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": name})
+            consumer.commit(offsets=[TopicPartition(topic, 0, 0) for topic in topics], asynchronous=False)
+            consumer.close()
+            if self.console("admin").view(f"/groups/{name}")["coordinator"] == coordinator:
+                return name
+            assert number < 20, f"node {coordinator} coordinates no groups"
+        raise AssertionError
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredCluster]:
+    with SecuredCluster(tmp_path_factory.mktemp("secured")) as running:
+        yield running
+
+
+@each_node
+def test_visitor_writes_and_reads_only_with_a_permission_for_the_own_host(cluster: SecuredCluster, node: int) -> None:
+    alice, topic = cluster.console("alice"), cluster.create(f"orders-{node}", node)
+    cluster.allow("alice", "write", "topic", topic, host="127.0.0.9")
+    cluster.allow("alice", "describe", "topic", topic)
+
+    for path, form, operation in (("messages", {"value": "x"}, "WRITE"), ("send?partition=0&offset=0", None, "READ")):
+        status, reason = alice.refusal(f"/topics/{topic}/{path}", form)
+        assert status == 403
+        assert reason.startswith(f"User:alice has no {operation} permission for the topic '{topic}'. To grant it")
+    assert alice.view(f"/topics/{topic}")["summary"]["records"] == 1
+    assert f"User:alice at 127.0.0.1 is denied WRITE on TOPIC '{topic}' for PRODUCE" in cluster.nodes[1].log_text()
+
+    for operation in ("write", "read"):
+        cluster.allow("alice", operation, "topic", topic, host="127.0.0.1")
+    # A long batch is otherwise sent from its file.
+    alice.change(f"/topics/{topic}/messages", value="x" * 900_000)
+    alice.change(f"/topics/{topic}/lines", lines="a\nbc")
+    assert [each["value"]["size"] for each in alice.view(f"/topics/{topic}?offset=0")["messages"]] == [5, 900_000, 1, 2]
+
+
+@each_node
+def test_visitor_sees_and_changes_only_the_permitted_parts_of_a_group(cluster: SecuredCluster, node: int) -> None:
+    bob = cluster.console("bob")
+    seen, hidden = cluster.create(f"seen-{node}", node), cluster.create(f"hidden-{node}", node)
+    group = cluster.group_at(node, f"billing-{node}", [seen, hidden])
+    cluster.allow("bob", "describe", "group", group)
+    cluster.allow("bob", "describe", "topic", seen)
+
+    [partition] = bob.view(f"/groups/{group}")["partitions"]
+    assert (partition["topic"], partition["lag"], partition["lag_seconds"] is None) == (seen, 1, False)
+    for path, form in (("delete", {"confirm": group}), ("forget", {"topic": seen})):
+        status, reason = bob.refusal(f"/groups/{group}/{path}", form)
+        assert (status, f"User:bob has no DELETE permission for the group '{group}'" in reason) == (403, True)
+    cluster.allow("bob", "delete", "group", group)
+    status, reason = bob.refusal(f"/groups/{group}/forget", {"topic": seen})
+    assert (status, f"User:bob has no READ permission for the topic '{seen}'" in reason) == (403, True)
+    assert len(cluster.console("admin").view(f"/groups/{group}")["partitions"]) == 2
+
+    bob.change(f"/groups/{group}/delete", confirm=group)
+    assert cluster.console("admin").refusal(f"/groups/{group}")[0] == 404
+
+
+def test_group_of_the_consumer_protocol_is_shown_without_its_hidden_topics(cluster: SecuredCluster) -> None:
+    topics = [cluster.create("shown", 1), cluster.create("unshown", 1)]
+    group = cluster.group_at(OTHER, "newer", topics)
+    joining = ConsumerGroupHeartbeatRequest(
+        group_id=group, member_id="one", rebalance_timeout_ms=60_000, subscribed_topic_names=topics, topic_partitions=[]
+    )
+    with RawClient(cluster.nodes[OTHER].bootstrap) as client:
+        assert client.call(joining, version=1).error_code == ErrorCode.NONE
+    cluster.allow("bob", "describe", "group", group)
+    cluster.allow("bob", "describe", "topic", "shown")
+
+    shown = cluster.console("bob").view(f"/groups/{group}")
+
+    assert (shown["group_type"], len(shown["members"])) == ("consumer", 1)
+    assert [each["topic"] for each in shown["partitions"]] == ["shown"]
+
+
+def test_visitor_sees_only_the_permitted_transactions_of_all_nodes(cluster: SecuredCluster) -> None:
+    admin, topics = cluster.console("admin"), [cluster.create("paid", 1), cluster.create("unpaid", 1)]
+    producers = []
+    while len({each["coordinator"] for each in admin.view("/transactions")["transactions"]}) < 3:
+        assert len(producers) < 50
+        producer = Producer({"bootstrap.servers": cluster.bootstrap, "transactional.id": f"pay-{len(producers)}"})
+        producers.append(producer)
+        producer.init_transactions(TIMEOUT_S)
+        producer.begin_transaction()
+        for topic in topics:
+            producer.list_topics(topic, TIMEOUT_S)
+            producer.produce(topic, b"value")
+        assert producer.flush(TIMEOUT_S) == 0
+    assert cluster.console("bob").view("/transactions")["transactions"] == []
+
+    cluster.allow("bob", "describe", "transactional-id", "*")
+    cluster.allow("bob", "describe", "topic", "paid")
+
+    found = cluster.console("bob").view("/transactions")["transactions"]
+    assert [each["partitions"] for each in found] == [["paid-0"]] * len(producers)
+
+
+def test_refused_move_does_not_keep_the_speed_limit_of_another_one(cluster: SecuredCluster) -> None:
+    admin, topic = cluster.console("admin"), cluster.create("moved", 1)
+    move = {"replicas": f'{{"{topic}": {{"0": [2]}}}}', "throttle": 1_000_000}
+    admin.change("/moves", **move)
+
+    assert cluster.console("bob").refusal("/moves", move)[0] == 403
+
+    wait_until(lambda: admin.view("/moves")["throttle"] is None, "the limit is removed")
+
+
+@each_node
+def test_visitor_duplicates_a_topic_with_the_least_permissions(cluster: SecuredCluster, node: int) -> None:
+    alice, source, target = cluster.console("alice"), cluster.create(f"source-{node}", node), f"target-{node}"
+    for operation, name in (("describe-configs", source), ("read", source), ("create", target), ("write", target)):
+        assert alice.refusal(f"/topics/{source}/duplicate", {"to": target, "messages": "true"})[0] == 403
+        cluster.allow("alice", operation, "topic", name)
+
+    alice.change(f"/topics/{source}/duplicate", to=target, messages="true")
+
+    wait_until(lambda: not alice.view(f"/topics/{target}")["copying"]["is_running"], "the duplicate is complete")
+    page = cluster.console("admin").view(f"/topics/{target}")
+    assert (page["copying"]["error"], [each["value"]["text"] for each in page["messages"]]) == ("", ["first"])
