@@ -105,7 +105,7 @@ def reason_of(error: BaseException) -> str:
 
 
 class _Connection(HTTPConnection):
-    """Has another time limit when it is connected."""
+    """An HTTP connection that switches from the connect timeout to `connected_timeout_s` once it is connected."""
 
     def __init__(self, host: str, *, connected_timeout_s: float, **options: Any) -> None:
         super().__init__(host, **options)

@@ -29,10 +29,12 @@ OnDurable = Callable[[], None]
 # With flush=interval: unsynced bytes above which entries are synced at once, and acknowledged only afterwards.
 UNSYNCED_BYTES_MAX = 64 * 1024 * 1024
 
-# With this many entries waiting, a commit is delayed by up to so many iterations of the event loop.
+# With at least DELAYED_ENTRIES_MIN entries waiting, a commit is delayed to collect more, by up to COMMIT_DELAYS_MAX
+# event-loop iterations.
 DELAYED_ENTRIES_MIN = 8
 COMMIT_DELAYS_MAX = 3
-# A commit of this size is not delayed, and may run on another core: copying its bytes takes longer than beginning it.
+# A commit of at least this size is not delayed, and may run on another core. Copying its bytes costs more than starting
+# the commit.
 LARGE_COMMIT_BYTES_MIN = 256 * 1024
 
 # Threads that sync segments at the same time. The committer's thread syncs one more.
@@ -240,7 +242,7 @@ class EarlySyncs:
 
     def __init__(self) -> None:
         self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        # Syncs that have not started yet. They cover everything that is written until then.
+        # Syncs that have not started yet. Each will cover all writes until it starts, so it need not be queued twice.
         self._queued: set[Callable[[], None]] = set()
         self._threads: list[threading.Thread] = []
 
@@ -250,7 +252,7 @@ class EarlySyncs:
             return
         if len(self._threads) < SYNC_THREADS:
             thread = threading.Thread(target=self._run, name="segment-sync", daemon=True)
-            with suppress(RuntimeError):  # the system starts no more threads
+            with suppress(RuntimeError):  # the system's limit of threads is reached
                 thread.start()
                 self._threads.append(thread)
         if self._threads:
@@ -270,8 +272,8 @@ class EarlySyncs:
             try:
                 sync()
             except StorageError:
-                pass  # the commit reports it
-            except Exception:  # the commit fails, too, but does not know why
+                pass  # the commit repeats the sync, and reports the error
+            except Exception:  # log the cause here: the commit fails too, but without it
                 logger.exception("the sync of a segment failed")
 
 
@@ -301,13 +303,14 @@ class IntervalCommitter:
         self._interval_messages = interval_messages
         self._records = 0
         self._unsynced_bytes = 0
-        # Callbacks in order, and how many entries were appended before each.
+        # Waiting callbacks in order, each with the `_appended_count` at which it was added.
         self._waiting: deque[tuple[int, OnDurable]] = deque()
         self._appended_count = 0
         self._synced_count = 0
-        # The journal's next entry, if it has none but those of `append`.
+        # The journal's next sequence number after the last `append`. If the journal's own differs, it has other
+        # entries, such as a truncation or those of an earlier run.
         self._next_sequence = 1
-        # The last entry that may remove records at a replay. 0 if the journal has none.
+        # The sequence number of the last journal entry whose replay may remove records. 0 if there is none.
         self._last_removal = 0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -328,7 +331,7 @@ class IntervalCommitter:
 
     def after_all(self, on_durable: OnDurable) -> None:
         if self._committer.has_failed:
-            on_durable()  # as `Committer` does: no later sync would run it
+            on_durable()  # no later sync would run it; `Committer` does the same
         else:
             self._waiting.append((self._appended_count, on_durable))
 

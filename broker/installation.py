@@ -17,7 +17,7 @@ from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
 
-# Only our Docker image has both.
+# Millstream's Docker image is recognized by this installation prefix together with this file.
 _IMAGE_PREFIX, _IMAGE_FILE = "/opt/millstream", "/etc/kafka/docker/run"
 # uvx keeps its environments in such folders of uv's cache. Nothing may be installed there.
 _UV_CACHE = re.compile(r"(archive|environments)-v\d+")
@@ -52,7 +52,7 @@ class Installation:
         return f"run `{shlex.join(['pip', '--python', self.python, 'install', *packages])}`"
 
 
-@cache  # every record with a schema may ask
+@cache  # may be called for every record with a schema
 def how_to_install_extra(extra: str) -> str:
     """The end of a sentence that says how to get the packages of an extra in pyproject.toml."""
     # Imported late: it takes long, and is only needed for errors.
@@ -63,7 +63,7 @@ def how_to_install_extra(extra: str) -> str:
     except metadata.PackageNotFoundError:
         requirements = []
     packages = [found[1] for found in map(_OF_EXTRA.fullmatch, requirements) if found and found[2] == extra]
-    # Without them, it runs from a checkout that is not installed.
+    # Without package metadata, Millstream runs from a checkout that is not installed. Name that folder instead.
     return how_to_install(*packages or [f"{Path(__file__).resolve().parents[1]}[{extra}]"])
 
 

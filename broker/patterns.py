@@ -24,7 +24,8 @@ MATCHING_TIMEOUT_S = 0.01
 
 # Finds a repetition {n}, and whether it repeats a group. A repeated group may contain other repetitions.
 _REPETITION = re.compile(r"(\)?)\{([0-9]{1,9})")
-# (?x) allows spaces and comments within {n}. Kafka does not know it either.
+# Finds the flag (?x), which is refused: it allows spaces and comments within {n}, which `_REPETITION` would miss. Kafka
+# does not support it either.
 _VERBOSE = re.compile(r"\(\?\w*x")
 
 

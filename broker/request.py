@@ -47,13 +47,14 @@ class Session:
     # True if the request comes from a node itself and not from a client. No client can set it.
     is_internal: bool = False
     client_port: int = 0
-    # Called when the connection has ended. None if nothing depends on it.
+    # Callbacks to run when the connection ends, by key. None until the first one is added.
     on_disconnect: dict[Hashable, Callable[[], object]] | None = None
 
     @property
     def may_use_tokens(self) -> bool:
-        """Whether the client has logged in, and not with a token. Otherwise a token could create others, and never
-        end."""
+        """Whether the client may send requests about delegation tokens: it has logged in, and not with a token.
+
+        Otherwise the holder of a token could create new ones, and keep its access forever."""
         return self.principal != ANONYMOUS and not self.uses_token
 
     def when_disconnected(self, key: Hashable, callback: Callable[[], object]) -> None:

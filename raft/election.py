@@ -69,7 +69,7 @@ def become_follower(state: RaftState, term: int, leader: int) -> None:
         _stop_leading(state)
     state.change_role(Role.FOLLOWER)
     if term > state.term:
-        # The vote must stay unchanged within a term. It may have elected a leader.
+        # Only a new term clears the vote. Within a term it must stay, because it may have elected a leader.
         state.term = term
         state.voted_for = NO_NODE
     if leader != state.leader:

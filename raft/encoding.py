@@ -37,7 +37,7 @@ from millstream.raft.messages import (
 )
 
 VERSION = 1
-# The version of a configuration in the metadata of a snapshot, if terms follow it.
+# The format version of a snapshot's configuration if `SnapshotMetadata.terms` follows it.
 VERSION_WITH_TERMS = 2
 
 _Encode = Callable[[Any], bytes]
@@ -63,7 +63,7 @@ _READ = Struct(">q")
 _READ_RESPONSE = Struct(">qq")
 
 _PRE_VOTE, _TRANSFER, _GRANTED = 1, 2, 4
-# The flag for `VoteResponse.must_not_lead`. Former versions ignore it.
+# The flag for `VoteResponse.must_not_lead`. Older Millstream versions ignore it.
 _MUST_NOT_LEAD = 8
 _REJECTED, _LOST_DATA = 1, 2
 

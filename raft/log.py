@@ -85,7 +85,7 @@ class RaftLog:
         if index == self.last_index:
             return self.last_term
         if self.pending_snapshot is not None:
-            # Storage still has the log that the snapshot replaces. It must not be used.
+            # Storage still has the log that the snapshot replaces, so only the snapshot's own term is valid.
             return self.pending_snapshot.term if index == self.pending_snapshot.index else None
         return self._storage.term(index) if index >= 0 else None
 
@@ -136,8 +136,8 @@ class RaftLog:
         index, own_term = self.committed, self.term(self.committed) or 0
         term = next((term for first, term in reversed(snapshot.terms) if first <= index), None)
         if term is None:
-            # The snapshot does not have the term of that entry. Terms never decrease within a log, so a higher one
-            # still shows a conflict.
+            # `snapshot.terms` does not reach back to that entry. Terms never decrease within a log, so there is still a
+            # conflict if this node's term is higher than the snapshot's oldest known one.
             term = min(own_term, snapshot.terms[0][1] if snapshot.terms else snapshot.term)
         if term != own_term:
             raise ConflictingHistory(f"entry {index} of the leader has term {term}, but another one is committed here")

@@ -98,7 +98,8 @@ class VoteRequest:
     last_term: int
     pre_vote: bool = False
     transfer: bool = False  # the leader requested this election, so voters ignore their current leader
-    # KIP-853: a voter with another directory has lost its votes and must not vote
+    # KIP-853: the recipient's expected directory id. A node with another one has lost its stored vote, and must not
+    # vote.
     recipient_directory: bytes = NO_DIRECTORY
 
 

@@ -327,7 +327,7 @@ def _enter_higher_term(state: RaftState, message: Message) -> bool:
         if message.pre_vote:
             return True  # a pre-vote does not change the term of the voter
     elif isinstance(message, VoteResponse) and message.pre_vote and message.granted:
-        return True  # the term is the requested one; this node enters it when it starts the election
+        return True  # a granted pre-vote carries the future term, which this node enters with its election
     election.become_follower(state, message.term, message.sender if kind in _FROM_LEADER else NO_NODE)
     return True
 
@@ -340,7 +340,8 @@ def _respond_to_lower_term(state: RaftState, message: Message) -> None:
     if isinstance(message, VoteRequest):
         state.send(VoteResponse(state.term, state.id, message.sender, False, message.pre_vote))
     elif isinstance(message, VoteResponse):
-        election.give_up_if_incomplete(state, message)  # the response to a pre-vote may arrive during the election
+        # A late response to this node's pre-vote has the lower term, but may still say `must_not_lead`.
+        election.give_up_if_incomplete(state, message)
     elif type(message) in _FROM_LEADER:
         state.send(AppendResponse(state.term, state.id, message.sender, 0))
     elif isinstance(message, ReadIndexRequest):

@@ -78,7 +78,7 @@ class Progress:
         self.match = 0
         self.next = next_index
         self.state = ProgressState.PROBE
-        # A probe is unacknowledged or the window is full. Any response from the member clears it.
+        # True while a probe is unacknowledged or the window is full. Any response from the member clears it.
         self.paused = False
         self.inflights = Inflights(messages_max, bytes_max)
         self.is_recently_active = False
@@ -89,7 +89,8 @@ class Progress:
         self.acknowledged_read_sequence = 0
         self.snapshot: SnapshotMetadata | None = None
         self.snapshot_position = 0
-        # The current chunk was unacknowledged at the previous heartbeat response. Resend it at the next one.
+        # True if the current snapshot chunk was already unacknowledged at the last heartbeat response. The next
+        # heartbeat response then resends it.
         self.chunk_repeats_due = False
         self.chunk_was_repeated = False
 

@@ -163,7 +163,8 @@ def broadcast_heartbeat(state: RaftState) -> None:
     state.heartbeat_elapsed = 0
     for node_id, progress in state.peers.items():
         if node_id != state.id:
-            # Do not announce more than the member's matching part of the log. It could have other entries after that.
+            # Limit the commit index to the part of the member's log that is known to match. Its later entries may
+            # differ from the leader's.
             committed = min(progress.match, state.log.committed)
             state.send(Heartbeat(state.term, state.id, node_id, committed, state.read_sequence))
 
@@ -232,7 +233,8 @@ def _append_from_leader(state: RaftState, entries: list[Entry]) -> None:
 def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
     log = state.log
     if message.committed > log.last_index:
-        # The leader knows that this node had these entries in this term, so this node's disk was replaced.
+        # The leader announces only entries that this node has acknowledged. They are gone, so the disk was replaced.
+        # Report this with `lost_data`.
         state.send(
             AppendResponse(state.term, state.id, message.sender, message.committed, True, log.last_index, 0, True)
         )

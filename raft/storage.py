@@ -19,7 +19,7 @@ from zlib import crc32
 from millstream.raft.messages import Configuration, Entry, SnapshotMetadata
 from millstream.raft.ready import HardState
 
-# A snapshot has the terms of this many leaders. Each needs 16 bytes in every chunk that is sent.
+# How many terms `SnapshotMetadata.terms` keeps. Each adds 16 bytes to every snapshot chunk that is sent.
 TERMS_MAX = 256
 
 

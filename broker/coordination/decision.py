@@ -46,7 +46,7 @@ NO_TRANSACTION = TransactionalProducer(-1, -1)
 class DataNeeded:
     """A reply that is not sent: the rule runs again with data that it cannot get itself, see `ask_with`.
 
-    Subclasses say which data. It takes longer than a decision, or comes from another node."""
+    Subclasses say which data. Such data takes too long to compute within a rule, or comes from another node."""
 
     __slots__ = ()
 

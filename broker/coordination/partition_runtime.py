@@ -156,13 +156,13 @@ class PartitionRuntime(Generic[S, R]):
         self._loading.add_done_callback(self._loaded)
 
     def replay_record(self, key: bytes, value: bytes | None, offset: int, producer: TransactionalProducer) -> None:
-        """Apply a record while the partition is loaded."""
+        """Apply a record from the log during loading."""
         record = self.shard.decode(key, value)
         if record is not None:
             self.shard.replay(record, offset, producer)
 
     def replay_marker(self, producer: TransactionalProducer, control_type: ControlType) -> None:
-        """Apply a transaction marker while the partition is loaded."""
+        """Apply a transaction marker from the log during loading."""
         self.shard.replay_marker(producer, control_type)
 
     def _loaded(self, task: asyncio.Future[int]) -> None:
@@ -315,7 +315,8 @@ class PartitionRuntime(Generic[S, R]):
     def _run_when_committed(self, end_offset: int, rule: Callable[[Decision[R]], None]) -> None:
         def resume(code: ErrorCode) -> None:
             if code is ErrorCode.NONE:
-                # Not immediately: the decision that this rule belongs to may not be finished.
+                # Defer the rule: this callback can run while the decision that named the rule is still being carried
+                # out.
                 self._loop.call_soon(self._run, rule)
             elif code is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND and self.state is not State.CLOSED:
                 self._run_when_committed(end_offset, rule)
@@ -359,7 +360,7 @@ class PartitionRuntime(Generic[S, R]):
         if not uncommitted:
             self._timers.cancel(_COMMIT_TIMER)
         if is_delayed and end_offset == self._appended_end:
-            # Later replies depend on these records, too.
+            # Keep waiting for the commit, because later replies depend on these records, too.
             self._when_committed(end_offset, partial(self._committed, end_offset))
 
     def _time_out_uncommitted(self) -> None:

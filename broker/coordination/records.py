@@ -71,9 +71,9 @@ def load(log: LoadableLog, end_offset: int, target: ReplayTarget) -> Steps[int]:
 
 
 def _verify(log: LoadableLog, chunk: bytes | memoryview, offset: int) -> Steps[None]:
-    """Verify the checksums of the batches in `chunk`.
+    """Verify the checksums of the batches in `chunk`, so that no damaged batch is replayed.
 
-    A damaged batch must not become state. The load fails, and succeeds after the repair."""
+    A bad checksum fails the load and is reported to the log. A later load succeeds once the segment is repaired."""
     try:
         for count, _ in enumerate(iterate_checked_batches(memoryview(chunk)), 1):
             if count % VERIFIED_AT_ONCE == 0:
@@ -88,7 +88,8 @@ def replay_batches(chunk: bytes | memoryview, offset: int, target: ReplayTarget)
     count = 0
     next_offset = offset
     for position, header in iterate_batches(chunk):
-        yield  # for each batch: after a compaction, thousands without records may follow each other
+        # One step per batch, too: a compacted log may have thousands of empty batches in a row.
+        yield
         next_offset = header.next_offset
         producer = NO_TRANSACTION
         if header.is_transactional:

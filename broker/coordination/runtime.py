@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 # partition does not keep the node busy.
 RELOAD_DELAY_MS = 500
 RELOAD_DELAY_MAX_MS = 60_000
-# How often a request gets more data. Three times are enough, unless its group changes all the time.
+# How often `ask_with` runs a rule for one request. Three attempts are enough, unless the group keeps changing.
 ATTEMPTS_MAX = 10
 
 # How many results of `partition_for` are cached. Every request of a transactional producer needs its partition.
@@ -164,7 +164,9 @@ class CoordinatorRuntime(Generic[S, R]):
         await self._runtime(index).partition.delete_records_before(offset, timeout_ms=timeout_ms)
 
     def committed_shard(self, index: int) -> S | None:
-        """The state of a partition, to be read immediately. None if there is none, or if a part is not committed."""
+        """The state of a partition, or None unless it is loaded and all its records are committed.
+
+        Read it before the next `await`."""
         runtime = self._runtimes.get(index)
         return runtime.shard if runtime is not None and runtime.is_committed else None
 

@@ -89,7 +89,7 @@ class Timers:
             for key in due:
                 if key in self._deadlines and key not in self._entries:
                     self._push(key, self._deadlines[key])
-            # A timer that was scheduled by `on_expired` armed itself, but an older one may be due earlier.
+            # Set `call_later` for the earliest deadline. `on_expired` may already have set it, but for a later one.
             if self._heap and (self._armed is None or self._heap[0][0] < self._armed_for):
                 self._arm(self._heap[0][0])
 

@@ -14,9 +14,10 @@ T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
-# How long a thread keeps the interpreter lock while the event loop waits for it. Python's default is 5 ms.
+# The thread switch interval during `ShortPauses`: how long a thread may keep the GIL while the event loop waits for it.
+# Python's default is 5 ms.
 SWITCH_INTERVAL_S = 0.0001
-# How many new objects start the garbage collector while such a thread works.
+# The garbage collector's threshold during `ShortPauses`: it runs after this many new objects.
 COLLECTION_THRESHOLD = 1_000_000
 
 # How often a pause is doubled at most. Without a limit, the float would overflow at some time.
@@ -88,7 +89,7 @@ async def _repeat(period_s: float | Callable[[], float], name: str, run: Callabl
 
 
 def growing_pause_s(failures: int, first_s: float, longest_s: float) -> float:
-    """How long to wait after so many failures in succession: twice as long after each further one."""
+    """Exponential backoff: `first_s` after the first failure, doubled after each further one, up to `longest_s`."""
     return min(first_s * 2 ** min(failures - 1, DOUBLINGS_MAX), longest_s)
 
 
@@ -128,10 +129,10 @@ def shared(future: asyncio.Future[T]) -> asyncio.Future[T]:
 
 
 class ShortPauses:
-    """While a `with` block is active, a thread that computes stops the others only for short times.
+    """A context manager that keeps a computing thread from pausing the other threads for long.
 
-    Python switches threads more often, and rarely collects garbage. The collector stops all threads. It would run
-    several times for each large result, and find nothing. Only for the event loop's thread."""
+    While it is active, Python switches threads more often, and rarely collects garbage. A collection stops all threads.
+    It would run several times for each large result, and find nothing. Use it only on the event loop's thread."""
 
     def __init__(self) -> None:
         self._active = 0

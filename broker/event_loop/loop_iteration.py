@@ -38,8 +38,9 @@ class EndOfIteration:
         self._waiting.append(callback)
 
     def run(self, work: Callable[[A], None], argument: A) -> None:
-        """Run `work` and then immediately the callbacks that it adds. For callbacks from other threads: they wake the
-        loop, and the iteration usually has nothing else to do."""
+        """Run `work`, and then immediately the callbacks that it adds.
+
+        Use it for callbacks from other threads. They wake the loop, whose iteration usually has nothing else to do."""
         self._has_begun = True
         try:
             work(argument)

@@ -34,14 +34,14 @@ T = TypeVar("T")
 # A step yields nothing, or a future, such as work in a thread. The next step then runs when the future is done.
 Steps: TypeAlias = Generator[Any, None, T]
 
-# In each event-loop iteration, all work that begins shares one slice. If it is over, later work waits for the next
-# iterations. There, all started work shares one slice, and all new work shares another one.
+# The length of a slice. All work that starts in one event-loop iteration shares one slice, and what does not fit is
+# queued. Each later iteration gives one slice to queued work that has begun, and one to work that has not.
 SLICE_MS = 5
 # Longer messages are decoded in slices, because they may hold tens of thousands of elements.
 DECODED_AT_ONCE_BYTES_MAX = 64 * 1024
 
 
-# Runs a function, and counts its time for somebody. Returns the result of the function.
+# Runs a function, charges its time to a client's request quota, and returns the function's result.
 Measure: TypeAlias = Callable[[Callable[[], Any]], Any]
 
 
@@ -85,13 +85,13 @@ class Slices:
         self._slice_ms = slice_ms
         self._loop = loop
         self._now_ms = now_ms
-        # Set while the time of the running code is counted for somebody. The later slices of work that starts now are
-        # then counted, too.
+        # Set while the running code is charged to a client's request quota. Work that starts meanwhile keeps this
+        # value, so that its later slices are charged, too.
         self.measure: Measure | None = None
         self._new: deque[_Work] = deque()
         self._begun: deque[_Work] = deque()
         self._will_continue = False
-        # When the slice ends in which work can begin at once. None until work begins in this iteration.
+        # The end of this iteration's slice for work that starts without queueing. None until such work starts.
         self._ends_at_ms: int | None = None
 
     async def run(self, steps: Steps[T]) -> T:
@@ -116,7 +116,7 @@ class Slices:
     def has_time(self) -> bool:
         """Whether short work may begin in this event-loop iteration. Otherwise, pass it to `start`.
 
-        Thousands of clients can send a request at the same moment. Others would wait until all are answered."""
+        Without this check, a burst of thousands of short requests would block the loop until all are answered."""
         if self._ends_at_ms is None:
             self._ends_at_ms = self._now_ms() + self._slice_ms
             self._loop.call_soon(self._iteration_ended)
@@ -129,7 +129,8 @@ class Slices:
     def _continue_soon(self) -> None:
         if (self._new or self._begun) and not self._will_continue:
             self._will_continue = True
-            # The thread of the journal needs the interpreter several times for each commit.
+            # Switch threads more often while the slices run: the journal's thread needs the GIL several times per
+            # commit.
             short_pauses.begin()
             self._loop.call_soon(self._continue)
 

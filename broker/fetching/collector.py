@@ -51,7 +51,7 @@ AT_LEAST_ONE_BATCH_MIN_VERSION = 3
 
 # KIP-392: from this version on, a consumer may read from a follower and may be redirected to one.
 FOLLOWER_READS_MIN_VERSION = 11
-# How long a waiting fetch collects further leader changes after the first one.
+# After a partition's leader changes, a waiting fetch waits this long for more changes, to report them together.
 LEADERS_GATHERED_S = 0.005
 
 FindPartition = Callable[[FetchTarget], Partition]
@@ -130,7 +130,8 @@ class Collector:
                     remaining, at_least_one_batch = 0, False
             data.diverging_epoch = diverging_epoch(partition, request.last_fetched_epoch, request.fetch_offset)
             if data.diverging_epoch.epoch != -1:
-                # The offset may be beyond the end. OFFSET_OUT_OF_RANGE would make the consumer reset its position.
+                # Report the divergence without reading. The fetch offset may be beyond the log end, and
+                # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
                 _set_offsets(data, partition)
                 return data
             try:
@@ -150,7 +151,8 @@ class Collector:
             data.log_start_offset = read.log_start_offset
             stored = read.records.stored
             if stored is not None:
-                # The encoder passes long records on to the connection, which can send a stored slice.
+                # `stored` is a range of a segment file, not bytes. The encoder passes it on unchanged, and the
+                # connection sends it with `sendfile`.
                 data.records = cast("memoryview", stored)
             else:
                 data.records = read.records.records
@@ -171,7 +173,7 @@ class Collector:
 
     def _stored_bytes_min(self, remaining: int) -> int:
         if self.limits.version < RECORD_BATCH_MIN_VERSION:
-            return NEVER_STORED  # the conversion needs the records in memory
+            return NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
         is_long = self.limits.max_bytes - remaining >= LONG_RESPONSE_BYTES
         return LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
 
@@ -250,8 +252,9 @@ class FetchWait(Deferred):
         loop: asyncio.AbstractEventLoop,
         slices: Slices | None = None,
     ) -> None:
-        """`partitions`: their committed bytes at the time of the first read. `answer` reads again, in steps if `slices`
-        is given."""
+        """`partitions` maps each partition to its `committed_bytes` at the first read.
+
+        `answer` reads again and builds the response. It runs in slices if `slices` is given."""
         super().__init__()
         self._answer = answer
         self._slices = slices

@@ -19,8 +19,8 @@ from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartitio
 
 logger = logging.getLogger(__name__)
 
-# Limit of one response for records from object storage. Unlike those of segment files, they are in memory, and each
-# client that is slow to read its response keeps as many.
+# The most bytes from object storage in one response. Unlike records in segment files, they stay in memory until the
+# client has read the response.
 REMOTE_BYTES_MAX = 4 * 1024 * 1024
 # How many partitions one fetch reads from object storage. The next fetch begins with the others.
 REMOTE_READS_MAX = 50
@@ -52,7 +52,7 @@ class RemoteFetch(Deferred):
         answer: Callable[[], Steps[object]],
         slices: Slices,
     ) -> None:
-        """`is_first`: the response has no other records, so that the first read may exceed `max_bytes`."""
+        """Start the reads. `is_first`: the response has no other records, so the first read may exceed `max_bytes`."""
         super().__init__()
         self._records = records
         self._isolation = isolation
@@ -74,7 +74,7 @@ class RemoteFetch(Deferred):
                 for task in reading:
                     task.cancel()
             for task in done:
-                if not task.cancelled():  # the node is stopping
+                if not task.cancelled():  # a finished read is cancelled only if the node is stopping
                     _report(reading[task], task.exception())
         self.resolve(await self._slices.run(self._answer()))
 

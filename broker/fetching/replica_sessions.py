@@ -35,7 +35,7 @@ from millstream.protocol.messages.fetch import (
 # consumers or to be elected. But one response for each commit would double the number of fetches under light load.
 HIGH_WATERMARK_DELAY_S = 0.02
 UNKNOWN_HIGH_WATERMARK = 2**63 - 1
-# A healthy follower fetches again immediately after a response. After this time it may be unable to fetch.
+# A session counts as in use for this long after a response. A healthy follower fetches again immediately.
 REQUESTS_APART_S_MAX = 2.0
 # How many event-loop iterations a response waits for more records, if each of them appends some.
 ITERATIONS_GATHERED_MAX = 3
@@ -62,7 +62,8 @@ class ReplicaTarget:
         self.partition = partition
         self.request = FetchPartition()
         self.awaits_request = False
-        # The leader role that received the last fetch offset has ended. The new role needs a new request.
+        # True if this node's leadership ended after the follower's last request. Reads then fail until it sends a new
+        # one.
         self.has_stale_role = False
         # High watermark and log start offset that the follower already knows.
         self.sent_offsets = (-1, -1)
@@ -138,7 +139,7 @@ class ReplicaTarget:
 
 
 def _is_tiered(partition: Partition, offset: int) -> bool:
-    """Whether this leader has older records only in object storage, and `offset` is before those on its disk."""
+    """Whether the partition has older records only in object storage, and `offset` is below the local log's start."""
     return partition.log_start_offset < partition.log.log_start_offset > offset
 
 
@@ -276,13 +277,13 @@ class ReplicaSession:
                     sent(self._throttle, target.partition, len(data.records))
                 _add(response, topics, target.key[0], data)
             if target.has_unsent_records and not must_wait and not is_first:
-                # Its next batch exceeds the rest of the response, or the limit of a partition. Only the first batch of
-                # a response may do that, so the partition keeps its place.
+                # The next batch exceeds the rest of the response, or the limit per partition. Only the first batch of a
+                # response may do that, so the partition keeps its place in the queue for the next response.
                 self._with_records[target] = None
                 return True
             self._unqueue(target)
             if must_wait and not target.awaits_request:
-                # The partition's records are held back for now. The next request reads them.
+                # The replication throttle holds back the partition's records. Queue it again for the next request.
                 self._with_records[target] = None
         return False
 
@@ -399,9 +400,6 @@ class ReplicaSessions:
         if session.follower != follower:
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, "the session is of a previous run of that broker")
         return session
-
-
-# The leader's side of the replication throttle. It delays the records of followers that are not in sync.
 
 
 class Throttle(Protocol):

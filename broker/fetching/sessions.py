@@ -25,7 +25,7 @@ EVICTABLE_AFTER_MS = 120_000
 # Limit of the partitions in all sessions together; a partition takes some 300 bytes. Clients can also name partitions
 # that do not exist.
 PARTITIONS_MAX = 1_000_000
-# Sessions with at most so many partitions are not limited by PARTITIONS_MAX.
+# Sessions with up to this many partitions are exempt from PARTITIONS_MAX.
 PARTITIONS_FREE = 1000
 TOPIC_ID_MIN_VERSION = 13
 
@@ -144,7 +144,7 @@ class FetchSessions:
         session.last_used_ms = now_ms
         has_new = yield from session.update(request)
         if has_new and len(session.targets) > PARTITIONS_FREE and self._partitions_left() < 0:
-            # The client begins again, and is then served without a session.
+            # Drop the session. The client then sends a full fetch, which is served without a session.
             self._sessions.pop(session.session_id, None)
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, "the fetch sessions have too many partitions")
         return session, list(session.targets.values())

@@ -75,14 +75,14 @@ class GroupCoordinator:
 
     @cached_property
     def share(self) -> ShareGroups:
-        """The requests of share groups. Their code is loaded at the first use."""
+        """Handles the requests of share groups. Its module is imported at the first use."""
         from millstream.broker.groups.share.heartbeat import ShareGroups
 
         return ShareGroups(self._runtime, self._share_states())
 
     @cached_property
     def streams(self) -> StreamsGroups:
-        """The requests of streams groups. Their code is loaded at the first use."""
+        """Handles the requests of streams groups. Its module is imported at the first use."""
         from millstream.broker.groups.streams.heartbeat import StreamsGroups
 
         return StreamsGroups(self._runtime)
@@ -99,7 +99,7 @@ class GroupCoordinator:
         self.offsets.delete_topics(topics)
 
     def on_partitions_added(self, topic_ids: Set[bytes]) -> None:
-        """Share groups read them from their beginning."""
+        """Create share states for the new partitions of these topics, so that share groups read them from offset 0."""
         if topic_ids:
             self._runtime.run_on_all(lambda shard, _: self._add_share_partitions(shard.groups.values(), topic_ids))
 

@@ -46,8 +46,8 @@ class GroupOffsets:
     ) -> Mapping[TopicPartition, ErrorCode]:
         """Commit offsets, and return an error code for each partition. Raises KafkaError to reject the whole request.
 
-        All partitions exist, and all topics have their name. If a topic also has its id, a later topic of that name
-        does not inherit the offsets."""
+        The caller has checked that the partitions exist, and has filled in the topic names. If a topic also has its id,
+        a later topic of that name does not inherit the offsets."""
         if isinstance(request, TxnOffsetCommitRequest) and not request.group_id:
             raise KafkaError(ErrorCode.INVALID_GROUP_ID, "the group id is empty")
 
@@ -116,9 +116,9 @@ def _check_commit(
 ) -> None:
     """Raises KafkaError if the sender may not commit offsets.
 
-    In a transaction, this is possible during a rebalance: the generation shows that the member still owned its
-    partitions (KIP-447). If there is no group, the commit of an administrator, or of a consumer without
-    membership, creates it."""
+    A transaction may commit offsets during a rebalance: the generation shows that the member still owned its partitions
+    (KIP-447). An administrator, or a consumer without membership, may commit to a group that does not exist, which
+    creates the group."""
     if group is None:
         if request.generation_id_or_member_epoch < 0:
             return

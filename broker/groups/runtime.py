@@ -79,7 +79,7 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
     async def ask_assigned(self, group_id: str, rule: AssignedRule) -> Any:
         """Like `ask_about`. If the reply is `Unassigned`, compute the assignment of the large group, and ask again.
 
-        A computation that begins after the first attempt includes the member."""
+        A computation that is already running may lack the requesting member. The next one then includes it."""
 
         async def obtain(_: TargetAssignment | None, unassigned: Unassigned) -> TargetAssignment | None:
             return await self.compute(group_id, unassigned)

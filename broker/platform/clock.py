@@ -35,12 +35,12 @@ class ExpiryClock:
     `uptime_ms` also counts while the machine sleeps."""
 
     def __init__(self, clock: Clock, uptime_ms: Callable[[], int]) -> None:
-        # Requests call these two, so they are the methods of `clock` itself. That saves a call.
+        # Hot path: bind the methods of `clock` directly, which saves a call through a wrapper.
         self.now_ms = clock.now_ms
         self.monotonic_ms = clock.monotonic_ms
         self._read_uptime_ms = uptime_ms
         self._wall_ms, self._uptime_ms = clock.now_ms(), uptime_ms()
-        # When the jump was noticed.
+        # The uptime at which a forward jump of the wall clock was noticed. None if there is no unconfirmed jump.
         self._jumped_at_ms: int | None = None
 
     def expiry_ms(self) -> int:

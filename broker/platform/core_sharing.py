@@ -21,7 +21,9 @@ _ANY_CORE = -1
 
 
 def new_follower(new_worker: Callable[[str], Worker], name: str) -> Worker:
-    """A worker on the core of the thread that wakes it, where this is faster. `new_worker` is that of the platform."""
+    """Create a worker that runs on the core of the thread that wakes it: a `FollowingThread`.
+
+    That needs Linux, the GIL and real threads. Otherwise this returns a worker from the platform's `new_worker`."""
     has_lock = getattr(sys, "_is_gil_enabled", lambda: True)()
     if new_worker is WorkerThread and has_lock and sys.platform == "linux":
         return FollowingThread(name)
@@ -43,11 +45,13 @@ class FollowingThread(WorkerThread):
         self._wake_on(self._current_core())
 
     def wake_on_any_core(self) -> None:
-        """For work that mostly runs without the interpreter's lock, and so at the same time as the event loop."""
+        """Wake the thread, and let it run on any core.
+
+        Use it for work that mostly runs without the GIL, and so in parallel with the event loop."""
         self._wake_on(_ANY_CORE)
 
     def _wake_on(self, core: int) -> None:
-        # When the thread has ended, another one may have its id.
+        # Move only a live thread: the id of an ended one may belong to another thread by now.
         if core != self._core and self._thread.is_alive() and self._thread.native_id is not None:
             self._core = core
             _run_on(self._thread.native_id, _ALL_CORES if core == _ANY_CORE else {core})

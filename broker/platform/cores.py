@@ -21,10 +21,10 @@ def usable_cores(root: Path = Path("/")) -> int:
 
 
 def bind_event_loop(pid: int, index: int, process_count: int) -> None:
-    """Give the main thread of process `index` of a service its own core, if there is exactly one for each process.
+    """Pin the main thread of process `index` to its own core, if there are exactly as many cores as processes.
 
-    Otherwise, the system often moves an event loop to the core of another one. With more cores, it finds a free one.
-    The other threads of the process keep the choice."""
+    Unpinned, the system often moves one event loop to the core of another. With spare cores, it finds a free one by
+    itself. The other threads of the process are not pinned."""
     if sys.platform == "linux":
         cores = sorted(os.sched_getaffinity(0))
         if len(cores) == usable_cores() == process_count > 1:
@@ -56,6 +56,6 @@ def _quota_of(group: Path) -> int | None:
             quota, period = " ".join((group / name).read_text() for name in names).split()
         except (OSError, ValueError):
             continue
-        # `max` or -1 without a limit.
+        # Without a limit, the quota is `max` (cgroup v2) or -1 (v1).
         return int(quota) // int(period) if quota.isdecimal() else None
     return None

@@ -119,7 +119,7 @@ def no_changed_files(directory: str, *, wait_s: float) -> Iterator[None]:
 
 
 def _require_writable(directory: str) -> None:
-    """Check the directory, or the one in which it would be created."""
+    """Raises DirectoryInUse unless the directory is writable. If it is missing, checks its nearest existing parent."""
     existing = os.path.abspath(directory)
     while not os.path.lexists(existing):
         existing = os.path.dirname(existing)

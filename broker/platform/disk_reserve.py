@@ -22,7 +22,8 @@ RESERVE_FILE = ".reserve"
 RESERVE_BYTES_MAX = 8 * 1024 * 1024
 # On a small disk, the reserve takes 1/DISK_PARTS of the space.
 DISK_PARTS = 24
-# A start or a change of the metadata gets 1/RESERVE_PARTS of the reserve. The last part is only for a start.
+# The reserve has this many parts. A start of the node or a change of the metadata releases at most one of them.
+# The last part is kept for a start.
 RESERVE_PARTS = 4
 PART_BYTES_MIN = 512 * 1024
 
@@ -76,7 +77,7 @@ class DiskReserve:
         return False
 
     def restore(self) -> None:
-        """Occupy the whole reserve if the disk has room for it. Otherwise it is in use."""
+        """Occupy the whole reserve if the disk has room for it. Otherwise set `is_in_use`."""
         with self._lock:
             wanted_bytes = self._wanted_bytes
             if not wanted_bytes:

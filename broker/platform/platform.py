@@ -105,5 +105,5 @@ class Platform:
     read_boot_id: Callable[[], str] = read_boot_id
     # The largest size of the `DiskReserve`. 0 if `filesystem` is not that of the operating system.
     reserve_bytes_max: int = RESERVE_BYTES_MAX
-    # Opens the object store at a URL, with options (`extensions/tiering`). None for those that obstore supports.
+    # Opens the object store at a URL, with options. None selects the default, `extensions/tiering/cloud_store.py`.
     open_object_store: Callable[[str, Mapping[str, str]], Any] | None = None

@@ -51,7 +51,7 @@ class ServiceManager:
             logger.warning("cannot notify the service manager at %s: %s", self._address, error)
 
     def feed_watchdog(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Show at every half of the watchdog's time that the event loop runs."""
+        """Send a keep-alive to systemd's watchdog, and repeat it on the event loop at half the watchdog's timeout."""
         if self._address and self.watchdog_s:
             self.notify(ALIVE)
             loop.call_later(self.watchdog_s / 2, self.feed_watchdog, loop)

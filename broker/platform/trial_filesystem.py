@@ -15,9 +15,10 @@ from millstream.wal import Buffer, File, Filesystem
 
 @dataclass(slots=True)
 class _Changes:
-    """What differs from the file on the disk. `origin` is its path there, or "" if it is a new file.
+    """The in-memory changes of one file.
 
-    Of that file, only the first `kept` bytes are left."""
+    `origin` is the file's path on the disk, or "" for a new file. Only the first `kept` bytes on the disk still belong
+    to the file."""
 
     origin: str
     size: int

@@ -68,7 +68,7 @@ def canonical_host(host: str) -> str:
 def is_at(written: str, address: str) -> bool:
     """Whether an entry for the host `written` applies to `address`, which is canonical.
 
-    A network such as 10.0.0.0/8 has all its addresses (KIP-1276)."""
+    A network such as 10.0.0.0/8 matches every address in it (KIP-1276)."""
     if "/" not in written:
         return canonical_host(written) == address
     try:
@@ -85,7 +85,8 @@ def host_problem(written: str) -> str | None:
     if not separator:
         return None
     try:
-        if not length.isdecimal():  # Python also knows 10.0.0.0/255.0.0.0.
+        # Refuse a netmask such as 10.0.0.0/255.0.0.0, which `ip_network` would accept.
+        if not length.isdecimal():
             raise ValueError(length)
         network = ip_network(written, strict=False)
     except ValueError:
@@ -95,7 +96,8 @@ def host_problem(written: str) -> str | None:
     return None
 
 
-# Numbers that only filters have. ANY is 1 in all of them, and a null name, principal or host matches any as well.
+# Values that occur only in filters. ANY matches every resource type, pattern type, operation or effect. For name,
+# principal and host, None does that.
 ANY = 1
 MATCH = 2
 

@@ -13,7 +13,7 @@ from millstream.broker.platform.clock import Clock
 
 logger = logging.getLogger("kafka.authorizer.logger")
 
-# Clients repeat requests, so each line is written once per period. Only the first LINES_MAX different ones are written.
+# Clients repeat requests, so each distinct line is logged once per period, and at most LINES_MAX lines per period.
 PERIOD_MS = 60_000
 LINES_MAX = 100
 # Longer names of resources are cut in the log, because clients choose them.

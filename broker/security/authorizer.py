@@ -86,7 +86,9 @@ class Authorizer:
         return principal, canonical_host(host) if self._names_hosts else WILDCARD
 
     def writable_topics(self, principal: str, host: str) -> Collection[bytes]:
-        """Keys for which `may_write` has returned True. Checking them first is faster than another call."""
+        """The encoded names or ids of topics for which `may_write` has returned True for this client.
+
+        Checking them first is faster than calling `may_write` again."""
         return self._writable.get((principal, host), ())
 
     def may_write(self, principal: str, host: str, topic: str, key: bytes) -> bool:
@@ -215,7 +217,7 @@ def _applies_exactly(acl: Acl, principal: str, host: str, operation: Operation) 
 
 
 def _is_open(allowing: Acl, denied: Collection[tuple[PatternType, str]]) -> bool:
-    """Whether the denied patterns leave a name for which `allowing` is in force."""
+    """Whether the ALLOW entry `allowing` matches some resource name that none of the `denied` patterns matches."""
     if allowing.pattern is PatternType.LITERAL:
         if allowing.name == WILDCARD:
             return True

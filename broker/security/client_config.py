@@ -132,7 +132,7 @@ def librdkafka_settings(path: str) -> dict[str, str]:
 
 
 def client_settings(path: str) -> dict[str, str]:
-    """The settings of the file that concern the connection, and others. Raises ConfigError."""
+    """All settings in the file, with librdkafka's keys translated to Kafka's. Raises ConfigError."""
     warnings: list[str] = []
     found = read_properties_file(path, warnings)
     for warning in warnings:

@@ -30,7 +30,7 @@ _KEYWORDS = {
     "0.9.2342.19200300.100.1.1": "UID",
     "0.9.2342.19200300.100.1.25": "DC",
 }
-# Printable, T61, IA5, general and UTF-8 strings; the last two have 4 and 2 bytes for each character.
+# The encoding of each ASN.1 string type, by tag: UTF8, Printable, T61, IA5, General, Universal and BMP.
 _ENCODINGS = {12: "utf-8", 19: "utf-8", 20: "latin-1", 22: "utf-8", 27: "utf-8", 28: "utf-32-be", 30: "utf-16-be"}
 _ESCAPED = frozenset(',=+<>#;"\\')
 
@@ -91,7 +91,9 @@ def validity_of(certificate: bytes) -> tuple[int, int]:
 
 
 def _time_ms(time: Element) -> int:
-    """RFC 5280 only allows UTC with seconds. With two digits, 50 is 1950."""
+    """Parse a certificate's time into ms since 1970.
+
+    RFC 5280 only allows UTC with seconds. Two-digit years mean 1950 to 2049."""
     text = time.content.decode("ascii")
     if time.tag == _SHORT_TIME_TAG:
         text = ("19" if text >= "50" else "20") + text

@@ -91,7 +91,7 @@ def _der_certificate(data: bytes) -> str:
 
 
 def _read_pkcs12(data: bytes, password: str | None) -> KeyStore:
-    # Imported late: it takes longer than the rest of the start, and PEM files do not need it.
+    # Imported late: this import takes longer than the rest of the node's start, and PEM files do not need it.
     from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, pkcs12
 
     try:

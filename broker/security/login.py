@@ -113,17 +113,16 @@ class PlainServer:
 
     def _is_password(self, user: str, password: str) -> bool:
         expected = self._passwords.get(user)
-        # Compare in any case, so that the duration does not show whether the user exists.
+        # Compare even for an unknown user, so that the duration does not show whether the user exists.
         is_equal = hmac.compare_digest(password.encode(), ("" if expected is None else expected).encode())
         return is_equal and expected is not None
 
 
 def plain_messages(token: bytes) -> list[str]:
-    """What the client's user may have typed, if it is not ASCII.
+    """The possible decodings of a PLAIN message. A message that is not ASCII can have two.
 
     Java's clients read files as ISO 8859-1, and librdkafka sends the bytes of the file. If a password is saved in the
-    other encoding, both send something else than the user sees in the file.
-    """
+    other encoding, both send something other than what the user sees in the file."""
     try:
         sent = token.decode()
     except UnicodeDecodeError:

@@ -24,7 +24,7 @@ URL = "sasl.oauthbearer.token.endpoint.url"
 TIMEOUT_S = 10.0
 # The size limit for the answer with a token. Tokens have a few kilobytes.
 ANSWER_BYTES_MAX = 64 * 1024
-# A token is replaced after this part of its time.
+# A token is renewed after this fraction of its lifetime.
 RENEWED_AFTER = 0.8
 _TOKEN = re.compile(r"[A-Za-z0-9\-_.~+/=]+")
 _EXTENSION = "extension_"
@@ -55,7 +55,7 @@ class TokenSource:
             if time.monotonic() >= self._renewed_at_s:
                 try:
                     self._token, valid_s = self._fetch()
-                except (*FAILURES, LookupError, TypeError) as error:  # without the answer, which may be a secret
+                except (*FAILURES, LookupError, TypeError) as error:  # report only the reason: the answer may be secret
                     place = urlsplit(self._url).hostname or "its file"
                     reason = getattr(error, "reason", None) or getattr(error, "strerror", None) or "no valid answer"
                     raise LoginFailed(f"there is no token from {place}: {reason}") from None

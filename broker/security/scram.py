@@ -40,7 +40,7 @@ _TOKEN_EXTENSION = "tokenauth=true"
 # exists.
 SALT_BYTES = 26
 SALTED_PASSWORDS_MAX = 16
-# Credentials of tokens that are kept. Deriving one takes a few milliseconds.
+# How many SCRAM credentials of delegation tokens are cached. Deriving one takes a few milliseconds.
 CREDENTIALS_KEPT_MAX = 10_000
 
 
@@ -59,7 +59,7 @@ def salt_password(mechanism: str, password: str, salt: bytes, iterations: int) -
     return hashlib.pbkdf2_hmac(_HASHES[mechanism], password.encode(), salt, iterations)
 
 
-# A node connects to others, and again after each failure, with the same password.
+# Cached, because a node logs in to other nodes with the same password at every connection.
 _salt_own_password = lru_cache(maxsize=SALTED_PASSWORDS_MAX)(salt_password)
 
 

@@ -40,7 +40,7 @@ def server_context(settings: SecuritySettings) -> tuple[ssl.SSLContext, bytes]:
     context.verify_mode = _CLIENT_AUTH[settings.ssl_client_auth.lower()]
     if context.verify_mode is not ssl.CERT_NONE:
         if not (settings.ssl_truststore_certificates or settings.ssl_truststore_location):
-            # The authorities of the system sign certificates for everybody.
+            # Do not fall back to the system's certificate authorities: anybody can get a certificate from them.
             raise ConfigError(
                 f"ssl.client.auth={settings.ssl_client_auth} needs ssl.truststore.location: a file with the "
                 "certificate authorities that may sign the certificates of clients",
@@ -57,14 +57,16 @@ def following_context(current: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
         connection.context = current()
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    # OpenSSL has chosen the version before it calls `choose`.
+    # Set the TLS versions on this context, because OpenSSL negotiates the version before it calls `choose`.
     context.minimum_version, context.maximum_version = current().minimum_version, current().maximum_version
     context.sni_callback = choose
     return context
 
 
 def check_renewal(former: bytes, certificate: bytes, settings: SecuritySettings) -> None:
-    """Refuse a certificate for other names, which is probably in the wrong place. Raises ConfigError."""
+    """Raises ConfigError if a renewed certificate has another subject, or lacks alternative names of the former one.
+
+    Such a certificate was probably installed by mistake."""
     former_subject, subject = subject_of(former), subject_of(certificate)
     if subject != former_subject and not settings.ssl_allow_dn_changes:
         raise ConfigError(
@@ -139,7 +141,7 @@ def _load_certificate(context: ssl.SSLContext, settings: SecuritySettings) -> st
 
 
 def _missing(store: KeyStore) -> str:
-    """Why OpenSSL cannot read the key or its certificate. It does not say this itself."""
+    """The likely reason why OpenSSL cannot read the key or its certificate. OpenSSL's own error does not give one."""
     if "PRIVATE KEY-----" not in store.key:
         return "there is no private key"
     if "OPENSSH PRIVATE KEY" in store.key:
@@ -161,13 +163,13 @@ def read_key_store(settings: SecuritySettings) -> KeyStore | None:
 
 
 def _load_trusted(context: ssl.SSLContext, settings: SecuritySettings) -> None:
-    """The certificate authorities of the system are used if none are configured."""
+    """Load the configured certificate authorities into `context`, or those of the system if none are configured."""
     location = settings.ssl_truststore_location
     if not settings.ssl_truststore_certificates and not location:
         context.load_default_certs()
         return
-    # As in Java, every certificate in the store is trusted. OpenSSL would need the root of an intermediate authority,
-    # and would only accept the first of several self-signed certificates with the same name.
+    # As in Java, every certificate in the store is trusted. Without this flag, OpenSSL would need the root of an
+    # intermediate authority, and would only accept the first of several self-signed certificates with the same name.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
         context.load_verify_locations(cadata=read_trust_store(settings))
@@ -254,4 +256,4 @@ def _certificates(pem: str, path: str | None, *, is_presented: bool) -> Iterator
                 *validity_of(certificate),
             )
         except ValueError:
-            continue  # OpenSSL accepts it, and only its dates are unknown
+            continue  # OpenSSL accepts this certificate, but `der` cannot parse it, so its expiry is not checked

@@ -115,7 +115,7 @@ class TransactionCoordinator:
         self._markers.cancel(index)
 
     def on_topics_deleted(self, topics: Mapping[str, bytes]) -> None:
-        """Does nothing: deleted partitions count as finished when their marker is due."""
+        """Does nothing: `MarkerSender` skips deleted partitions when it sends the markers."""
 
     def close(self) -> None:
         self._runtime.close()
@@ -185,7 +185,7 @@ class TransactionCoordinator:
         return codes
 
     def open_partitions(self, transactional_id: str, producer: TransactionalProducer) -> Collection[TopicPartition]:
-        """The partitions of the producer's open transaction, as far as this node knows them without waiting."""
+        """The partitions of the producer's open transaction. Empty unless this node has committed state for it."""
         shard = self._runtime.committed_shard(self.partition_of(transactional_id))
         return () if shard is None else shard.open_partitions(transactional_id, producer)
 
@@ -212,7 +212,7 @@ class TransactionCoordinator:
         transactional_id: str,
         rule: Callable[[int | None, TransactionShard, TransactionDecision, Reply], None],
     ) -> TransactionalProducer:
-        """Run a rule that may need a new producer id, without one first."""
+        """Run a rule with None as the new producer id. If it replies that it needs one, get an id and run it again."""
 
         async def obtain(_: int | None, needed: DataNeeded) -> int | None:
             return await self._next_producer_id()

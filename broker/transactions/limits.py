@@ -32,7 +32,7 @@ class CountedTransactions(Protocol):
 
 
 class TransactionLimits:
-    """Checks the limits of this module. `counted` returns the transactional ids of this broker."""
+    """Enforces the limits in the module docstring. `counted` returns the transactional ids of this broker."""
 
     def __init__(
         self, config: BrokerConfig, clock: Clock, counted: Callable[[], Iterable[CountedTransactions]]

@@ -18,8 +18,9 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import WritableTxnMarker
 from millstream.protocol.records import ControlType, end_transaction_marker
 
-# How long a marker may wait for the in-sync replicas. The others of the request wait for the slowest one. A marker that
-# takes longer gets REQUEST_TIMED_OUT. It is usually committed later, and the sender repeats it until then.
+# How long a marker may wait for the in-sync replicas. This is short, because the response waits for the slowest marker
+# of the request. A marker that takes longer gets REQUEST_TIMED_OUT. It is usually committed later, and the sender
+# repeats it until then.
 COMMIT_TIMEOUT_S = 1.0
 # The group coordinator's errors while it is loading or moving.
 _COORDINATOR_ERRORS = (
@@ -55,7 +56,8 @@ class MarkerWriter:
         for place, (marker, partition) in enumerate(markers):
             self._write(marker, self._batch(marker), partition, partial(written, place))
         if all_written.done():
-            # Let the event loop serve others, also if all parts of a large request are refused.
+            # Nothing to wait for, for example because every marker was refused. Still let the event loop serve other
+            # clients.
             await asyncio.sleep(0)
         else:
             await asyncio.wait([all_written], timeout=COMMIT_TIMEOUT_S)
@@ -122,5 +124,6 @@ def _control_type(marker: WritableTxnMarker) -> ControlType:
 def _code_of(error: KafkaError | None) -> ErrorCode:
     if error is None:
         return ErrorCode.NONE
-    # The sender looks up the leader again for this error only.
+    # Report a loading or moved group coordinator as NOT_LEADER_OR_FOLLOWER, so that the sender looks up the leader
+    # again.
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if error.code in _COORDINATOR_ERRORS else error.code

@@ -142,7 +142,7 @@ class MarkerSender:
         for topic, index in sorted(partitions):  # the simulation needs the same order in every run
             topic_image = image.topics_by_name.get(topic)
             if topic_image is None or index >= len(topic_image.partitions):
-                job.missing.discard((topic, index))  # it was deleted
+                job.missing.discard((topic, index))  # a deleted partition needs no marker
             elif topic_image.partitions[index].leader == NO_LEADER:
                 without_leader.append((topic, index))
             else:
@@ -150,7 +150,7 @@ class MarkerSender:
                 by_destination.setdefault((topic_image.partitions[index].leader, lane), []).append((topic, index))
         for (leader, lane), sent_together in by_destination.items():
             if leader == self._node_id:
-                # In the next iteration, so that the response to EndTxn leaves first.
+                # Append local markers in the next event-loop iteration, so that the response to EndTxn is sent first.
                 self._loop.call_soon(self._append_markers, job, sent_together)
                 continue
             destination = self._destination(leader, lane)

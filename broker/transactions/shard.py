@@ -121,7 +121,8 @@ class TransactionShard:
         if kind == _COMPLETION:
             self._complete(transactional_id, transaction, decision)
         elif transaction.state is TransactionState.ONGOING:
-            # A new transaction replaces the timer, so the expired timer belongs to the open transaction.
+            # The open transaction has timed out. This cannot be an earlier transaction's timer, because each new
+            # transaction replaces it.
             self._fence(transactional_id, transaction, decision)
             self._retry_if_refused(key, decision)
 
@@ -204,7 +205,8 @@ class TransactionShard:
             if refusal is not None:
                 if is_open or refusal.code is ErrorCode.CONCURRENT_TRANSACTIONS:
                     raise refusal
-                # The client aborts next, and librdkafka fails if there is nothing to abort.
+                # Begin the transaction anyway, without partitions. The client aborts after the refusal, and librdkafka
+                # fails if there is nothing to abort.
                 after = replace(after, partitions=frozenset())
             self._change(transactional_id, after, decision)
             if not is_open:
@@ -284,7 +286,7 @@ class TransactionShard:
     def markers_written(self, prepared: PreparedTransaction, decision: TransactionDecision) -> None:
         """Complete a transaction, because every partition of it has its marker."""
         transaction = self.transactions.get(prepared.transactional_id)
-        # A marker job of an earlier coordinator epoch may have reported first.
+        # The transaction may be complete already, if markers sent in an earlier coordinator epoch finished first.
         if transaction == prepared.transaction:
             self._complete(prepared.transactional_id, transaction, decision)
 
@@ -292,7 +294,8 @@ class TransactionShard:
         self._change(transactional_id, rules.complete(transaction, decision.now_ms), decision)
         self._retry_if_refused((_COMPLETION, transactional_id), decision)
         if transactional_id in self._waiting:
-            # Immediately, so that one sync covers the records of both transactions.
+            # Begin the waiting transaction without waiting for this commit, so that one sync covers the records of
+            # both.
             decision.then = partial(self._begin_next, transactional_id)
 
     def _wait_for_completion(
@@ -308,7 +311,9 @@ class TransactionShard:
         self._waiting[transactional_id].append((again, reply))
 
     def _begin_next(self, transactional_id: str, decision: TransactionDecision) -> None:
-        """Run the first of the requests that waited. Each has its own decision, because it depends on the others."""
+        """Run the oldest request that waited for the previous transaction to complete.
+
+        Each request gets its own decision, because it must see the records of those before it."""
         waiting = self._waiting[transactional_id]
         again, reply = waiting.pop(0)
         if waiting:
@@ -332,7 +337,7 @@ class TransactionShard:
     def _prepare(self, transactional_id: str, prepared: Transaction, decision: TransactionDecision) -> None:
         assert prepared.state.is_prepared, prepared
         self._change(transactional_id, prepared, decision)
-        # A marker must not say what a failover could take back, so it waits for the commit of the decision.
+        # Send the markers only after the decision is committed. Until then, a failover could undo it.
         decided = PreparedTransaction(transactional_id, prepared, self._coordinator_epoch)
         decision.committed = lambda _: self._send_markers(decided)
 

@@ -246,7 +246,8 @@ def end_and_bump(
     An abort is valid without an open transaction: the producer may not know whether its records began one."""
     if transaction is not None:
         if transaction.state.is_prepared:
-            # Checked first, because the producer may already use the id that becomes valid after the markers.
+            # Before `check_producer`: the request may already use `next_producer_id`, which is valid only after the
+            # markers.
             raise concurrent_transactions()
         if is_retry(transaction, (producer_id, producer_epoch)):
             return _end_again(transaction, producer_id, committed, new_producer_id, now_ms)
@@ -268,16 +269,16 @@ def end_and_bump(
 def _end_again(
     transaction: Transaction, producer_id: int, committed: bool, new_producer_id: int | None, now_ms: int
 ) -> Transaction | None:
-    """EndTxn with the epoch before the present one."""
+    """Handle an EndTxn with the producer's previous epoch: a retry, or a request that arrived after a timeout."""
     if transaction.state is TransactionState.COMPLETE_COMMIT and not committed:
         raise _invalid_state(transaction, committed)
     if transaction.state is not _completed(committed):
-        # KAFKA-20785: also if it is too late to commit, because a timeout has aborted the transaction. Kafka Streams
-        # continues after this error, but not after INVALID_TXN_STATE.
+        # KAFKA-20785: a commit after a timeout has aborted the transaction also counts as fenced. Kafka Streams
+        # recovers from this error, but not from INVALID_TXN_STATE.
         raise fenced(transaction, producer_id, transaction.last_producer_epoch)
     if transaction.producer_epoch <= PRODUCER_EPOCH_MAX:
         return None
-    # A timeout used up the last epoch. No producer gets the present one.
+    # The abort after a timeout raised the epoch above PRODUCER_EPOCH_MAX, so the producer needs a new producer id.
     if new_producer_id is None:
         return transaction
     return replace(
@@ -292,8 +293,8 @@ def _end_again(
 def fence(transaction: Transaction, now_ms: int, *, transaction_version: int) -> Transaction:
     """Abort an open transaction, and fence its producer with the next epoch.
 
-    At `transaction_version` V2, the producer may abort late, and then continues with this epoch. Otherwise no producer
-    ever gets it."""
+    At `transaction_version` V2, the producer may still send its own abort, and then continues with the new epoch. Below
+    V2, no producer ever gets the new epoch."""
     assert transaction.state is TransactionState.ONGOING, transaction
     version = V2 if transaction_version >= V2 else V1
     return replace(

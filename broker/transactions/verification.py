@@ -101,7 +101,7 @@ class TransactionVerifier:
                 else:
                     partition = self._partitions.find_by_id(topic.topic_id, data.index)
                 if partition is None:
-                    continue  # the append reports it
+                    continue  # the append reports the unknown partition
                 if _needs_verification(partition, producer):
                     unverified = Unverified((partition.topic, partition.index), partition.log, first_sequence)
                     if version < PRODUCE_V2_MIN_VERSION and self._is_verified(
@@ -268,7 +268,7 @@ class TransactionVerifier:
 
 
 def _has_newer_marker(unverified: Unverified, producer: TransactionalProducer, coordinator: PartitionImage) -> bool:
-    """Whether a coordinator that this node does not know yet has ended a transaction of the producer here."""
+    """Whether the log has a marker for this producer from a newer coordinator than the one in this node's metadata."""
     entry = unverified.log.producer_states.find(producer.producer_id)
     return entry is not None and entry.coordinator_epoch > coordinator.leader_epoch
 
@@ -301,7 +301,7 @@ def has_several_producers(request: ProduceRequest) -> bool:
 
 
 def produce_error(code: ErrorCode, version: int) -> ErrorCode:
-    """The coordinator's error as producers know it."""
+    """Translate the coordinator's error into one that producers expect in a Produce response."""
     if code is ErrorCode.PRODUCER_FENCED:
         return ErrorCode.INVALID_PRODUCER_EPOCH
     if code in (ErrorCode.TRANSACTION_ABORTABLE, ErrorCode.INVALID_PRODUCER_ID_MAPPING):

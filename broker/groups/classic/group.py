@@ -63,7 +63,7 @@ class ClassicGroup:
         self.leader_id: str | None = None
         self.members: dict[str, Member] = {}
         self.static_members: dict[str, str] = {}
-        # When the replicated state was entered. None if an old record does not contain it, or without any group record.
+        # When the group last became Empty or Stable. None if it has no group record, or an old one without this time.
         self.state_timestamp_ms: int | None = None
         # The topics that the members subscribe to, or None if they are unknown.
         self.subscribed_topics: frozenset[str] | None = None
@@ -75,7 +75,8 @@ class ClassicGroup:
         self.pending_members: set[str] = set()
         # Members that joined the current generation, but have not sent SyncGroup yet.
         self.pending_sync: set[str] = set()
-        # The first rebalance of an empty group waits for more members: the current delay, and the remaining total.
+        # The first rebalance of an empty group waits for more members. These say whether it is under way, how long the
+        # current wait is, and how much longer it may be extended.
         self.is_initial_rebalance = False
         self.initial_delay_ms = 0
         self.initial_remaining_ms = 0
@@ -179,7 +180,7 @@ class ClassicGroup:
     def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
         generation_id = request.generation_id_or_member_epoch
         if generation_id < 0 and not request.member_id and request.group_instance_id is None:
-            return  # clients of versions before 3 do not name the member
+            return  # TxnOffsetCommit before v3 does not name the member
         self.check_member(request.member_id, request.group_instance_id)
         self.check_generation(generation_id)
 
@@ -321,8 +322,8 @@ class ClassicGroup:
             )
             self._insert(member)
         elif (protocol_name, metadata.subscription) not in member.protocols:
-            # This happens only while the log is loaded. A running group has all protocols of a member, including the
-            # chosen one.
+            # The member's subscription has changed since the previous record. This happens only while the log is
+            # loaded: a running group already knows all protocols of a member.
             self.update_member(
                 member,
                 [(protocol_name, metadata.subscription)],
@@ -352,7 +353,7 @@ def describe(group_id: str, group: ClassicGroup | None) -> DescribedGroup:
     An unknown group has the state Dead. In newer versions it is also an error, which the handler adds."""
     if group is None:
         return DescribedGroup(group_id=group_id, group_state=GroupState.DEAD.value)
-    # Metadata belongs to a protocol, and only a stable group has one.
+    # Each member has metadata per protocol. It is shown only in a stable group, whose protocol is settled.
     protocol_name = group.protocol_name if group.state is GroupState.STABLE else None
     return DescribedGroup(
         error_code=ErrorCode.NONE,

@@ -88,7 +88,7 @@ def _has_space_for(group: ClassicGroup, joiner: Joiner) -> bool:
     if group.state is GroupState.EMPTY:
         return True
     if not member_id and joiner.request.group_instance_id in group.static_members:
-        # A restarted static member replaces itself. Kafka rejects it if the group is full.
+        # A restarted static member takes its own place, so a full group accepts it. Kafka would reject it.
         return True
     if group.state is GroupState.PREPARING_REBALANCE:
         # Count the members that have joined. If the limit was lowered, the last members to join are rejected.

@@ -22,7 +22,9 @@ A = TypeVar("A", bound=Hashable)
 
 @dataclass(frozen=True, slots=True)
 class TargetAssignment:
-    """The assignment of a group epoch. `records` are the targets that differ from the assignment of `former_epoch`."""
+    """The target assignment of group epoch `epoch`.
+
+    `records` has only the members' targets that differ from the assignment of `former_epoch`."""
 
     epoch: int
     former_epoch: int
@@ -32,9 +34,8 @@ class TargetAssignment:
     def fits(self, group: AssignedGroup[Any, Any]) -> bool:
         """Whether this assignment is still valid for the group, which may have changed since it was computed.
 
-        Members may have joined, but not left.
-
-        The partitions of a static member that is back under another id would otherwise have two targets."""
+        Members may have joined since then, but none may have left. Otherwise, if a static member returned under another
+        id, its partitions would be assigned to both ids."""
         return (
             self.former_epoch == group.assignment_epoch
             and self.epoch <= group.epoch
@@ -70,7 +71,8 @@ def assign_target(
 ) -> Unassigned | None:
     """Write the target assignment of the newest group epoch, if there is none yet.
 
-    `computed` was computed in slices for this request. If the request needs one, returns `Unassigned`."""
+    A large group is not assigned here: this returns `Unassigned`. The caller then computes the assignment in slices,
+    and calls again with it as `computed`."""
     use_computed(draft, computed, now_ms)
     group = draft.group
     if group.epoch <= group.assignment_epoch:

@@ -23,7 +23,7 @@ from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, 
 
 logger = logging.getLogger(__name__)
 
-# As in Kafka, the first member then gets epoch 2.
+# The epoch of a new group. Its first member raises it, and so gets epoch 2, as in Kafka.
 FIRST_EPOCH = 1
 # How soon a decision of a timer is repeated if its records could not be written.
 RETRY_MS = 1_000
@@ -60,7 +60,7 @@ class AssignedGroup(ABC, Generic[M, A]):
     # Up to this `size()`, each request that needs a new assignment computes it at once. Larger groups are assigned in
     # slices, once for all waiting members, because hundreds can join together.
     size_at_once: ClassVar[int] = 200
-    # The retention of an offset starts with its commit, as in Kafka.
+    # These groups do not record when they became empty, so an offset's retention starts with its commit, as in Kafka.
     empty_since_ms = None
 
     def __init__(self, group_id: str, cluster_topics: Topics) -> None:
@@ -238,7 +238,7 @@ class AssignedGroup(ABC, Generic[M, A]):
     def _replay_assignment(self, member_id: str, value: Any) -> None:
         member = self.members.get(member_id)
         if value is not None:
-            # After a compaction, what the member says about itself can come later.
+            # In a compacted log, this ASSIGNMENT record can precede the MEMBER record, so the member may be new.
             self._update(self._assigned(member or self.member_class(member_id=member_id), value))
         elif member is not None:
             self._update(member.without_assignment())
@@ -299,14 +299,15 @@ class AssignedGroup(ABC, Generic[M, A]):
             if member.state is MemberState.UNREVOKED:
                 decision.schedule((REVOCATION, self.group_id, member_id), member.rebalance_timeout_ms)
             if member.is_classic:
-                # These timers may be left from before the group was a classic group.
+                # Cancel stale deadlines. They remain if this consumer group became a classic group, and is now
+                # converted back.
                 decision.cancel((JOIN_DEADLINE, self.group_id, member_id))
                 decision.cancel((SYNC_DEADLINE, self.group_id, member_id))
 
     def timer_expired(self, key: TimerKey, group_config: GroupConfig, decision: GroupDecision) -> None:
         """Remove a member that did not respond in time."""
         if key[0] not in _REASONS:
-            return  # it is left from a former group with another protocol
+            return  # a stale timer of an earlier group with the same id and another protocol
         kind, _, member_id = key
         member = self.members.get(member_id)
         if member is None or (kind == REVOCATION and member.state is not MemberState.UNREVOKED):
@@ -349,7 +350,7 @@ def update_epoch(draft: Draft[G], group_config: GroupConfig, *, is_changed: bool
 
 
 def existing_topics(names: Iterable[str], topics: Mapping[str, TopicImage]) -> dict[str, TopicImage]:
-    """Those of the topics `names` that exist, in the order of their names."""
+    """The existing topics among `names`, sorted by name."""
     return {name: topics[name] for name in sorted([name for name in names if name in topics])}
 
 

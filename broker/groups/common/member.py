@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Generic, Self, TypeVar
 
-# The epochs that members send, besides their own.
+# Special member epochs, with which a heartbeat asks to join or leave the group.
 JOIN_EPOCH = 0
 LEAVE_EPOCH = -1
 # A static member stops for a short time, and keeps its assignment. Its own epoch has this value until it is back.
@@ -45,7 +45,7 @@ A = TypeVar("A", bound=Hashable)
 class AssignedMember(Generic[A]):
     """Base class of the members of consumer, share and streams groups.
 
-    `assigned` and `revoking` have the member epoch at which the member got each partition or task."""
+    `assigned` and `revoking` map each partition or task to the member epoch at which the member got it."""
 
     member_id: str
     epoch: int = JOIN_EPOCH
@@ -61,7 +61,7 @@ class AssignedMember(Generic[A]):
 
     @property
     def rebalance_timeout_ms(self) -> int:
-        """How long the member may take to give something up. Members of share groups never have to."""
+        """How long the member may take to give up partitions or tasks. 0 in share groups, which never revoke any."""
         return 0
 
     @property

@@ -60,10 +60,11 @@ class ReconcilingGroup(AssignedGroup[M, A]):
     def find_joining(
         self, member_id: str, instance_id: str | None, *, size_max: int, takes_over: bool = False
     ) -> M | None:
-        """The member that joins again, or None if it is new. Raises KafkaError.
+        """The existing member that a join request refers to, or None for a new member. Raises KafkaError.
 
-        For a static member that is back under another member id, it is the one that has left for now. With
-        `takes_over`, it need not have left, as in the classic protocol."""
+        A static member is found by its instance id, also if it returns under another member id. Its predecessor must
+        then have left with LEAVE_FOR_NOW_EPOCH. With `takes_over`, a predecessor that still runs is replaced, as in the
+        classic protocol."""
         holder = None if instance_id is None else self.static_members.get(instance_id)
         found = self.members.get(member_id if holder is None else holder)
         if found is None and len(self.members) >= size_max:
@@ -92,7 +93,7 @@ class ReconcilingGroup(AssignedGroup[M, A]):
     def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
         epoch = request.generation_id_or_member_epoch
         if epoch < 0 and (self.is_empty or (not request.member_id and request.group_instance_id is None)):
-            return  # clients of versions before 3 do not name the member
+            return  # TxnOffsetCommit before v3 does not name the member
         member = self.check_member(request.member_id, request.group_instance_id)
         _check_epoch(member, epoch, self.assigned_for(request))
 
@@ -127,7 +128,7 @@ def check_heartbeat_epoch(member: AssignedMember[A], epoch: int, owned: Set[A] |
     if epoch == member.epoch:
         return
     if epoch == member.previous_epoch and owned is not None and owned <= member.assigned.keys():
-        return  # the response with the new epoch was lost
+        return  # the client missed the response with its new epoch, so its previous one is accepted
     raise KafkaError(
         ErrorCode.FENCED_MEMBER_EPOCH,
         f"member {member.member_id} is at epoch {member.epoch}, not {epoch}: give up all partitions, and join again",
@@ -150,7 +151,7 @@ def reconcile_member(
 ) -> None:
     """Bring a member closer to its target assignment. `owned` is what the client says it has, or None.
 
-    `is_changed`: its target is another one, although the assignment epoch is the same."""
+    Pass `is_changed` if the member's target may have changed without a new assignment epoch."""
     group = draft.group
     member = group.members[member_id]
     if member.is_at(group.assignment_epoch) and not is_changed:

@@ -101,7 +101,7 @@ def encode_part(record: PartRecord) -> tuple[bytes, bytes | None]:
     """Returns key and value of the log record."""
     place = (record.group_type, record.part)
     key_class, _ = message_classes(*place)
-    # Only some keys have a second field.
+    # The key has the group id. Some keys also have a member id or a regular expression, which is `record.name`.
     key = key_class(**dict(zip(key_class.__slots__, (record.group_id, record.name), strict=False)))
     encoded_key = encode_prefixed(_TYPES[place], key, _KEY_VERSION)
     return encoded_key, None if record.value is None else encode_versioned(record.value, _VALUE_VERSION)

@@ -93,7 +93,7 @@ def _assign_equal_subscriptions(
         free += old[quota:]
         kept = assignment[member.member_id] = old[:quota]
         if len(kept) < quota and quota > share and len(members) - index > one_more:
-            # Members after this one may already have one more, and then need not give it away.
+            # Leave the extra partition to a later member. That member may already have one, and can then keep it.
             quota = share
         one_more -= quota > share
         if len(kept) < quota:
@@ -158,7 +158,7 @@ class _Balance:
                 self._load[position] += 1
 
     def _by_load(self, topic: bytes) -> list[int]:
-        """The subscribers of the topic, those with the fewest partitions first. Ties are decided by this order."""
+        """The subscribers of the topic, those with the fewest partitions first. Callers break ties by this order."""
         return sorted(self._subscribers[topic], key=lambda position: self._load[position])
 
     def _assign_free(self, topic: bytes) -> None:
@@ -166,7 +166,8 @@ class _Balance:
         held = self._held[topic]
         taken = {index for indexes in held.values() for index in indexes}
         subscribers = self._by_load(topic)
-        receivers = [(self._load[position], rank) for rank, position in enumerate(subscribers)]  # sorted, so a heap
+        # A heap of (load, rank). The list is sorted, so it needs no `heapify`.
+        receivers = [(self._load[position], rank) for rank, position in enumerate(subscribers)]
         for index in range(self._counts[topic]):
             if index not in taken:
                 load, rank = receivers[0]
@@ -185,7 +186,7 @@ class _Balance:
             (giver_load, giver_rank), (receiver_load, receiver_rank) = givers[0], receivers[0]
             giver, receiver = subscribers[-giver_rank], subscribers[receiver_rank]
             if self._load[giver] != -giver_load or not held[giver]:
-                heappop(givers)  # its load has changed, and it has another entry
+                heappop(givers)  # an outdated entry, or a member that has no partition of this topic left
             elif self._load[receiver] != receiver_load:
                 heappop(receivers)
             elif self._load[giver] - self._load[receiver] <= 1:

@@ -91,7 +91,7 @@ def join(
 def _check_protocols(group: ConsumerGroup, joiner: Joiner) -> None:
     """Check that all members of the classic protocol have an assignor in common.
 
-    They need one if only they are left in the group."""
+    They need it when the last member of the consumer protocol leaves, and the group becomes a classic group again."""
     common = {name for name, _ in joiner.protocols}
     for member in group.members.values():
         classic = member.subscription.classic
@@ -145,7 +145,8 @@ def sync(group: ConsumerGroup, request: SyncGroupRequest, decision: GroupDecisio
     ):
         reason = f"{member.member_id} joined with {protocol_name}, not {request.protocol_name}"
         raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, reason)
-    # A member that gives up partitions joins again when it has done so.
+    # Ask a member with an outdated assignment to join again. One that is giving up partitions does so by itself
+    # afterwards.
     if group.assignment_epoch > member.epoch and member.state is not MemberState.UNREVOKED:
         _ask_to_join(group, member, decision)
         decision.reply(reply, SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS))

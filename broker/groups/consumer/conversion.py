@@ -41,7 +41,8 @@ logger = logging.getLogger(__name__)
 
 # The assignors of Kafka's clients. They add no data of their own to assignments.
 ASSIGNORS_OF_CLIENTS = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
-# With these values, the assignment is out of date, and the next heartbeat computes a new one.
+# The metadata hash and the assignment time of a converted group. They mark its assignment as out of date, so the next
+# heartbeat computes a new one.
 _OUTDATED_HASH = 0
 _LONG_AGO_MS = 0
 
@@ -70,7 +71,7 @@ def upgrade(
         held[member.member_id] = member.assigned - taken
         taken |= member.assigned
     for member in former:
-        # With the cooperative protocol, a member reads these until it gets its new assignment.
+        # With the cooperative protocol, a member goes on reading its `owned` partitions until it gets a new assignment.
         held[member.member_id] |= member.owned - taken
         taken |= member.owned
     members = [member.converted(held[member.member_id], epoch) for member in former]
@@ -145,7 +146,7 @@ class _FormerMember:
 
 
 def partitions_of(held: Iterable[TopicPartition], topics: Mapping[str, TopicImage]) -> Iterator[TopicIdPartition]:
-    """Partitions as the classic protocol names them. Deleted topics are left out."""
+    """Convert partitions from topic names, as in the classic protocol, to topic ids. Deleted topics are left out."""
     for topic in held:
         known = topics.get(topic.topic)
         if known is not None:

@@ -52,7 +52,7 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
         # The member that has a partition, or is still giving it up.
         self.holders: dict[TopicIdPartition, str] = {}
 
-        # Not replicated: what each regular expression was last resolved with.
+        # Not replicated: the latest matches of each regular expression, to decide when to match it again.
         self.resolved: dict[str, Resolution] = {}
         # Not replicated: members of the classic protocol that were asked to join again, and have not done so yet.
         self.asked_to_join: set[str] = set()
@@ -73,7 +73,7 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
 
     def subscribed_topics(self) -> Set[str]:
         if self._subscribed_topics is None:
-            # Most members have the same topics, so the outer set is small.
+            # Remove duplicates first: most members subscribe to the same topics, so few sets remain to be merged.
             different = {self.topics_of(member.subscription) for member in self.members.values()}
             self._subscribed_topics = frozenset().union(*different)
         return self._subscribed_topics
@@ -168,7 +168,7 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
 
     def _release(self, member: Member) -> None:
         for partition in (*member.assigned, *member.revoking):
-            # A record that gave the partition to another member may have been read first.
+            # The partition may already belong to another member, whose record was replayed first.
             if self.holders.get(partition) == member.member_id:
                 del self.holders[partition]
 

@@ -51,10 +51,11 @@ RESOLVE_AGAIN_MS = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """A request, who sent it, and what was found out for it between two attempts to decide about it.
+    """A heartbeat request, its sender, and the data that was computed for it after an earlier attempt of its rule.
 
     `matches` is a regular expression with the topics that match it, and `computed` the assignment of a large group.
-    `classic` is None for members of the consumer protocol. `acls` is another object whenever the ACLs have changed."""
+    `classic` is None for members of the consumer protocol. `acls` is only compared by identity, to notice that the ACLs
+    have changed."""
 
     request: ConsumerGroupHeartbeatRequest
     client_id: str
@@ -73,7 +74,7 @@ class Heartbeat:
 
     @property
     def is_complete(self) -> bool:
-        """Whether the client sent everything, because it joins or because it did not get the last response."""
+        """Whether the request has all fields, not only changed ones, as in a join or after a lost response."""
         request = self.request
         return request.member_epoch == JOIN_EPOCH or (
             request.rebalance_timeout_ms != -1
@@ -82,7 +83,7 @@ class Heartbeat:
         )
 
     def updated(self, known: Subscription) -> Subscription:
-        """What is known about the member after this request, which leaves out what has not changed."""
+        """The `known` subscription with the changes in this request. Omitted fields keep their values."""
         request = self.request
         names, expression = request.subscribed_topic_names, request.subscribed_topic_regex
         return Subscription(
@@ -217,8 +218,9 @@ def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, re
         _upgrade(group, shard, heartbeat, decision, reply)
     else:
         if request.member_epoch > JOIN_EPOCH and isinstance(group, ClassicGroup):
-            # The group has changed its protocol since the member was removed. If it can change again, the client learns
-            # that it must join. Kafka always returns GROUP_ID_NOT_FOUND, which ends Java's consumer.
+            # The sender was removed, and the group has since become a classic group. If the group can be converted
+            # again, answer UNKNOWN_MEMBER_ID, so that the client rejoins. Kafka always returns GROUP_ID_NOT_FOUND,
+            # which is fatal for Java's consumer.
             check_upgrade(group, broker_config)
             group.check_member(request.member_id, request.instance_id)
         raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no consumer group {group_id!r}")
@@ -232,7 +234,7 @@ def _upgrade(
     upgraded, records = upgrade(group, broker_config, shard.cluster_topics)
     _heartbeat(upgraded, heartbeat, broker_config, group_config, decision, reply)
     if not decision.records:
-        return  # the heartbeat will be repeated
+        return  # the heartbeat needs more data first; its next attempt converts the group
     logger.info("group %s becomes a consumer group, members: %d", group.group_id, len(upgraded.members))
     decision.records[:0] = [*group.tombstones(), *records]
     upgraded.start_timers(group_config, decision)
@@ -293,7 +295,8 @@ def advance(
     member = Member(member_id=member_id) if former is None else replace(former, member_id=member_id)
     subscription = heartbeat.updated(member.subscription)
     expression, matching = subscription.expression, None
-    # The member may have changed its expression meanwhile, with a heartbeat on another connection.
+    # Use the matches only if they are for the member's current expression. A heartbeat on another connection may have
+    # changed it while they were computed.
     if heartbeat.matches is not None and heartbeat.matches[0] == expression:
         matching = heartbeat.matches[1]
     if (
@@ -333,13 +336,14 @@ def _is_outdated(group: ConsumerGroup, expression: str, acls: object, broker_con
         return True
     last, stored, topics = group.resolved[expression], group.expressions[expression], group.cluster_topics()
     if last.matching is not stored and last.matching != stored:
-        return True  # the result could not be written
+        return True  # the record with the last matches could not be written
     has_same_names = last.topics is topics or last.topics.keys() == topics.keys()
-    if has_same_names:  # the next comparisons then take no time
+    # Remember the current objects, so that the next call can compare them by identity.
+    if has_same_names:
         group.resolved[expression] = last._replace(matching=stored, topics=topics)
     is_unchanged = has_same_names and last.acls is acls
     valid_ms = broker_config.group_consumer_regex_refresh_interval_ms if is_unchanged else RESOLVE_AGAIN_MS
-    # The clock may have been set back.
+    # A negative age means that the clock was set back. The matches then count as outdated.
     return not 0 <= now_ms - last.time_ms < valid_ms
 
 

@@ -81,7 +81,8 @@ def _divide(
     open_places = dict.fromkeys(partitions, members_each)
     unfilled: dict[str, int] = {}
     held = {member_id: open_places.keys() & current.get(member_id, frozenset()) for member_id in members}
-    # Members with many partitions come first, so that they can keep one more. Then those with few of other topics.
+    # Members that already have many of these partitions come first, so that they can keep an extra one. Ties go to the
+    # member with fewer partitions of other topics.
     ranked = sorted(members, key=lambda member_id: (-len(held[member_id]), len(assignment[member_id])))
     for rank, member_id in enumerate(ranked):
         quota = share + (rank < one_more)
@@ -110,7 +111,8 @@ def _place(
         if partition not in assigned[member_id]:
             assigned[member_id].add(partition)
             return member_id
-    # All unfilled members have the partition. One of them takes another partition from a member that does not.
+    # Every member below its quota already has this partition. So give it to a member that lacks it, and move another
+    # partition from that member to one below its quota.
     receiver = next(iter(unfilled))
     giver = next(member_id for member_id, received in assigned.items() if partition not in received)
     exchanged = min(assigned[giver] - assigned[receiver])

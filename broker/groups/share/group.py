@@ -77,8 +77,8 @@ class StatePartitions:
     def added_later(self, partitions: Collection[TopicIdPartition]) -> frozenset[TopicIdPartition]:
         """Those of `partitions` that were added to a topic after the group began to read it.
 
-        A group may have states for only some partitions, because their offsets were set by hand. It has read none of
-        the others, but only a higher partition can be newer."""
+        A partition counts as added if its number is above all initialized ones of its topic. A lower one can lack a
+        share state too, if an administrator set the offsets of only some partitions."""
         highest: dict[bytes, int] = {}
         for topic_id, index in self.initialized:
             highest[topic_id] = max(index, highest.get(topic_id, index))
@@ -129,7 +129,7 @@ class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
         return False
 
     def subscribed_topics(self) -> Set[str]:
-        # Most members have the same topics, so the outer set is small.
+        # Remove duplicates first: most members subscribe to the same topics, so few sets remain to be merged.
         return frozenset().union(*{member.subscription.topics for member in self.members.values()})
 
     def session_timeout_ms(self, member: Member, group_config: GroupConfig) -> int:

@@ -39,7 +39,7 @@ class Heartbeat:
     computed: TargetAssignment | None = None
 
     def updated(self, known: Subscription) -> Subscription:
-        """What is known about the member after this request, which leaves out what has not changed."""
+        """The `known` subscription with the changes in this request. Omitted fields keep their values."""
         names, rack_id = self.request.subscribed_topic_names, self.request.rack_id
         return Subscription(
             rack_id=known.rack_id if rack_id is None else rack_id,
@@ -67,7 +67,7 @@ class ShareGroups:
         self.states = GroupShareStates(runtime, client)
 
     async def add_partitions(self, groups: Iterable[Group], topic_ids: Set[bytes]) -> None:
-        """These topics have new partitions."""
+        """Create share states for the new partitions of these topics, in each share group that reads them."""
         for group in groups:
             if isinstance(group, ShareGroup) and not topic_ids.isdisjoint(group.states.names):
                 await self.states.create_added(group.group_id)
@@ -82,7 +82,8 @@ class ShareGroups:
             first = await self._heartbeat(heartbeat)
             if not first.must_initialize:
                 return first.response
-            # In Kafka, the next heartbeat gets the partitions, usually after 5 s.
+            # Create the share states and repeat the heartbeat, so that this response already has the partitions. In
+            # Kafka, the member gets them with its next heartbeat, usually after 5 s.
             await self.states.create_missing(request.group_id)
             later = copy(request)
             later.member_epoch = first.response.member_epoch
@@ -166,7 +167,8 @@ def _heartbeat(
     if unassigned is not None:
         decision.reply(reply, unassigned)
         return
-    # While the next assignment waits, the member already loses topics that it has unsubscribed or that were deleted.
+    # Update the member also while the next assignment is delayed. It then loses unsubscribed and deleted topics at
+    # once.
     if has_new_topics or draft.group.members[member_id].epoch != draft.group.epoch:
         _follow_assignment(draft, member_id)
     member = draft.group.members[member_id]
@@ -207,7 +209,7 @@ def _follow_assignment(draft: Draft[ShareGroup], member_id: str) -> None:
     group = draft.group
     member, topics = group.members[member_id], group.cluster_topics()
     subscribed = {topics[name].topic_id for name in member.subscription.topics if name in topics}
-    # The target may be older than the subscription.
+    # Leave out topics that were unsubscribed or deleted after the target was computed.
     target = [each for each in group.targets.get(member_id, ()) if each[0] in subscribed]
     after = member.with_target(group.assignment_epoch, target)
     if after != member:

@@ -78,13 +78,15 @@ class GroupShareStates:
         The heartbeat that found these partitions has already marked them as initializing."""
         lock = self._lock(group_id)
         if lock.locked():
-            # Usually the request of another member is creating the states. If not, the next heartbeat creates them.
+            # Only wait for the lock's holder, which is usually another member's request that creates the same states.
+            # If it is not, the next heartbeat creates them.
             async with lock:
                 return
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
             missing = group.uninitialized()
-            # KAFKA-20742: share.auto.offset.reset is for new topics. In an added partition, it would skip jobs.
+            # KAFKA-20742: partitions that were added to a topic start at offset 0. share.auto.offset.reset is only for
+            # new topics, because it could skip the first records of an added partition.
             added = group.states.added_later(missing)
             decision.reply(reply, ({each: 0 if each in added else NO_START_OFFSET for each in missing}, group.epoch))
 
@@ -93,12 +95,15 @@ class GroupShareStates:
             if not start_offsets:
                 return
             results = await self._initialize(group_id, start_offsets, epoch)
-            # A topic is tried again as a whole. Otherwise, `added_later` could not tell which partitions are new.
+            # If one partition failed, its whole topic stays uninitialized and is tried again. Otherwise, `added_later`
+            # could not tell which partitions are new.
             failed = {topic_id for (topic_id, _), code in results.items() if code}
             await self._finish_initializing(group_id, [each for each in results if each[0] not in failed])
 
     async def create_added(self, group_id: str) -> None:
-        """Topics of the group have new partitions. Their jobs must be counted also if no member sends a heartbeat."""
+        """Create share states for partitions that were added to the group's topics.
+
+        This does not wait for a heartbeat, because their records must be counted also while no member is running."""
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
             topics = group.cluster_topics()
@@ -110,7 +115,7 @@ class GroupShareStates:
                 decision.records.append(group.states_record(states.begin_initializing(added, {})))
             decision.reply(reply, None)
 
-        with suppress(KafkaError):  # The next heartbeat creates them.
+        with suppress(KafkaError):  # after an error, the next heartbeat creates the states
             async with self._lock(group_id):
                 await self._ask(group_id, rule)
             await self.create_missing(group_id)
@@ -154,8 +159,9 @@ class GroupShareStates:
             states = group.states.finish_initializing(initialized)
             if states != group.states:
                 decision.records.append(group.states_record(states))
-                # An assignment that is due will include the partitions. In a large group, its computation may have
-                # begun without them.
+                # Begin a new group epoch, so that the partitions get assigned. A small group whose assignment is
+                # already due needs none. A large group does, because its computation may have begun without these
+                # partitions.
                 is_due = group.epoch > group.assignment_epoch and group.size() <= group.size_at_once
                 if group.members and not is_due:
                     decision.records.append(group.next_epoch_record(group.metadata_hash))
@@ -239,7 +245,8 @@ def _begin_replacing(group: ShareGroup, partitions: Collection[TopicIdPartition]
     names = {topic.topic_id: name for name, topic in topics.items() if topic.topic_id in ids}
     decision.records += [
         group.states_record(group.states.without_deleted_topics(topics).begin_initializing(partitions, names)),
-        # Leaders that have loaded a state refuse to write it when a newer one exists.
+        # The new share states get this higher epoch. Partition leaders that have loaded an old state can then no longer
+        # write it.
         group.next_epoch_record(group.metadata_hash),
     ]
 

@@ -48,7 +48,7 @@ def compute_assignment(group: StreamsGroup) -> Steps[TargetAssignment]:
 
 @dataclass(slots=True)
 class _Worker:
-    """A member, what it had, and what it gets."""
+    """A member during the assignment: `former` are its tasks until now, and `tasks` those that it gets."""
 
     member_id: str
     former: Set[AssignedTask]
@@ -111,9 +111,10 @@ class _Balance:
             for each in former:
                 self._holders.setdefault(each, []).append(worker)
         self._processes = list(processes.values())
-        # A heap of loads and positions. Loads only grow, and an entry is corrected when it comes first.
+        # A heap of (load, index in `_processes`). Loads only grow, so an outdated entry is corrected when it reaches
+        # the top.
         self._by_load = [(0.0, position) for position in range(len(self._processes))]
-        # Such a heap for the processes of each place.
+        # Like `_by_load`, with one heap for each place (the values of a process's client tags).
         self._by_place: dict[Place, list[tuple[float, int]]] = {}
         for position, process in enumerate(self._processes):
             self._by_place.setdefault(process.place, []).append((0.0, position))
@@ -188,7 +189,10 @@ class _Balance:
             self._give(holder or best.least_busy, STANDBY, task)
 
     def _cost(self, process: _Process, task: Task) -> tuple[int, float]:
-        """The number of tags in which the process may be the same as one that has the task, and then its load."""
+        """The cost of putting a standby of the task on this process. Lower is better.
+
+        First counts the tags whose value the process lacks, or shares with a process that has the task. The load breaks
+        ties."""
         others = self._places_of[task]
         same = [
             value is None or any(place[index] == value for place in others) for index, value in enumerate(process.place)

@@ -49,7 +49,7 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
 
     def __init__(self, group_id: str, topics: Topics) -> None:
         super().__init__(group_id, topics)
-        # The first members can wait for an assignment, and then have this epoch.
+        # Members that join during the initial delay get this epoch, until there is a first assignment.
         self.assignment_epoch = FIRST_EPOCH
         self.topology = StreamsGroupTopologyValue(epoch=NO_TOPOLOGY_EPOCH)
         # The topology epoch for which all topics were ready at the last group epoch, or -1.
@@ -58,12 +58,13 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         self.standby_tags: tuple[str, ...] = ()
         # The members that have a task in any role, or are still giving it up.
         self.holders: dict[Task, frozenset[str]] = {}
-        # Grows when a member that serves queries has other tasks. Members then need the new list of endpoints.
+        # Grows when the endpoint or the tasks of a member that serves queries change. Members then need the new list of
+        # endpoints.
         self.endpoints_epoch = 0
 
-        # Not replicated: the member that asked all others to stop, until the group is empty.
+        # Not replicated: the member that asked all others to stop. Reset when the group becomes empty.
         self.shutdown_requested_by: str | None = None
-        # Whether the initial delay is over, until the group is empty.
+        # Whether the delay before the first assignment is over. Reset when the group becomes empty.
         self.has_waited = False
         self._layout: tuple[Mapping[str, TopicImage], StreamsGroupTopologyValue, Layout] | None = None
 
@@ -81,7 +82,7 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         return super().state
 
     def layout(self) -> Layout:
-        """How the topology fits the topics of this moment."""
+        """The partition and task counts of the topology, given the topics that exist now. Cached."""
         topics = self.cluster_topics()
         if self._layout is None or self._layout[0] is not topics or self._layout[1] is not self.topology:
             names = topic_names(self.topology)
@@ -109,7 +110,10 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         return tuple([tags.get(key) for key in self.standby_tags])
 
     def is_free(self, each: AssignedTask, member: Member) -> bool:
-        """Whether `member` may get the task: it has no other active member, and no other copy in this process."""
+        """Whether `member` may get the task now.
+
+        No other member of its process may have the task in any role. An active task must not be active on another
+        member."""
         _, task = each
         for holder_id in self.holders.get(task, ()):
             holder = self.members[holder_id]

@@ -74,7 +74,7 @@ class Heartbeat:
         return frozenset(_owned(request))
 
     def updated(self, known: StreamsGroupMemberMetadataValue, topology_epoch: int) -> StreamsGroupMemberMetadataValue:
-        """What is known about the member after this request, which leaves out what has not changed."""
+        """The `known` metadata with the changes in this request. Fields that the request omits keep their values."""
         request = self.request
         return StreamsGroupMemberMetadataValue(
             instance_id=known.instance_id if request.instance_id is None else request.instance_id,
@@ -207,7 +207,8 @@ def _heartbeat(
         former = group.check_member(member_id, request.instance_id)
         check_heartbeat_epoch(former, request.member_epoch, owned)
         if owned and group.layout().task_counts:
-            # Tasks that the member was given may have disappeared, because a topic was replaced.
+            # Check only tasks that the coordinator did not give to the member. Those that it did give may no longer
+            # exist, because a topic was replaced.
             _check_tasks(owned - former.assigned.keys() - former.revoking.keys(), group.layout().task_counts)
     member = Member(member_id=member_id) if former is None else replace(former, member_id=member_id)
     draft = Draft(group, decision)
@@ -320,7 +321,9 @@ def _answer(
 
 
 def _shows_tasks(member: Member, former: Member | None, heartbeat: Heartbeat) -> bool:
-    """Whether the member may not know its tasks. A member that repeats its last epoch did not get the last response."""
+    """Whether the response must list the member's tasks, because the member may not know them.
+
+    A member that repeats its previous epoch did not get the last response."""
     if (
         former is None
         or heartbeat.request.member_epoch == JOIN_EPOCH

@@ -18,7 +18,7 @@ from millstream.protocol.messages.streams_group_records import (
     TaskIds,
 )
 
-# Records number the states of members from 1.
+# Records of streams groups number the member states from 1, and `MemberState` from 0.
 _FIRST_STATE = 1
 
 # Subtopology id and partition.
@@ -133,7 +133,7 @@ def read_assignment(member: Member, value: StreamsGroupCurrentMemberAssignmentVa
 def _read(
     active: Sequence[TaskIds], standby: Sequence[TaskIds], warmup: Sequence[TaskIds], *, epoch: int
 ) -> Iterator[tuple[AssignedTask, int]]:
-    """Yields tasks, with `epoch` if their record has none."""
+    """Yields each task of a record with its assignment epoch. `epoch` is the default if the record has none."""
     for role, tasks in ((ACTIVE, active), (STANDBY, standby), (WARMUP, warmup)):
         for each in tasks:
             epochs = each.assignment_epochs or [epoch] * len(each.partitions)

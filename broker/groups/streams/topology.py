@@ -195,7 +195,8 @@ def _decide_repartition_topics(topology: StreamsGroupTopologyValue, sources: Map
         if topic.partitions > 0
     }
     flow = _Flow(topology.subtopologies, {**sources, **fixed})
-    # First the subtopologies whose inputs are all known. Those that are left are in loops: they use the known inputs.
+    # Begin with the subtopologies whose inputs all have known partition counts. Any that remain are part of a cycle,
+    # and use only their known inputs.
     flow.run([each for each in topology.subtopologies if not flow.unknown_inputs[each.subtopology_id]])
     for subtopology in topology.subtopologies:
         if subtopology.subtopology_id not in flow.done and flow.partitions_read(subtopology):
@@ -225,7 +226,9 @@ class _Flow:
         return max([self.counts.get(name, 0) for name in input_topics(subtopology)], default=0)
 
     def run(self, ready: list[Subtopology]) -> None:
-        """Process subtopologies, and those that become ready with them."""
+        """Derive the partition counts of the repartition topics that the `ready` subtopologies write.
+
+        Continues with each subtopology whose input counts are then all known."""
         while ready:
             writer = ready.pop()
             if writer.subtopology_id in self.done:
@@ -255,7 +258,9 @@ def _copartitioned(subtopology: Subtopology) -> Iterator[tuple[list[str], set[st
 
 
 def _equalize(names: Iterable[str], flexible: set[str], counts: dict[str, int]) -> None:
-    """Give the flexible topics as many partitions as the others have, or else as the largest of them has."""
+    """Give the `flexible` topics the partition count of the other topics in `names`, which must all have the same.
+
+    If all topics are flexible, they get the largest of their counts."""
     fixed = {name: counts[name] for name in names if name not in flexible}
     if len(set(fixed.values())) > 1:
         different = name_some([f"{name}={count}" for name, count in sorted(fixed.items())])
