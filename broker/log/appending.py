@@ -299,7 +299,8 @@ class LogAppender:
                     try:
                         self._update_producers(view[position : position + size], header, base_offset)
                     except StorageError:
-                        run_start = position  # the batches before it were dropped, too
+                        # The failure dropped the earlier batches too, so `finally` must not queue them.
+                        run_start = position
                         raise
                 if first_offset < 0:
                     first_offset = base_offset
@@ -384,7 +385,8 @@ class LogAppender:
             if self._new_files.paths:
                 self._new_files.make_durable()
             pending = self._pending
-            # A large batch has two buffers, and a follower has one for many batches.
+            # Join the buffers if they are small on average. The two counts differ: a large batch has two buffers, and a
+            # follower keeps many batches in one.
             count = min(len(pending), len(self._pending_batches))
             if count > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * count:
                 # One copy here saves two gathering writes: one to the segment and one to the journal.

@@ -50,7 +50,7 @@ from millstream.protocol.records import (
 BYTES_PER_ENTRY = 176
 MEMORY_BYTES_DEFAULT = 134_217_728
 
-_has_value = itemgetter(3)  # of an outline
+_has_value = itemgetter(3)  # whether a record's `Outline` says that its value is not null
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +142,7 @@ def _is_needed(header: BatchHeader, rules: CleaningRules) -> bool:
     epoch, last_offset = rules.last_offsets.get(header.producer_id, (-1, -1))
     if last_offset >= 0:
         return header.last_offset == last_offset
-    # This epoch has only markers. The last one preserves the epoch.
+    # The producer has no data in this epoch. Keep its markers, so that the log still shows the epoch.
     return header.is_control and header.producer_epoch == epoch
 
 

@@ -57,8 +57,8 @@ class Checkpoint:
             if self.sync_root or any(work.changes.new_files for work in self.work):
                 disk.sync_directory(self._files.directory)
             if failure := self._files.sync_failure:
-                # The system reports a failed sync only once. So the syncs of this checkpoint may have succeeded without
-                # the lost records.
+                # Another sync has failed and may have lost records. The kernel reports that only once, so the success
+                # of this checkpoint's syncs proves nothing.
                 raise SyncFailed(f"{failure}; only the journal has all records")
             self._publish(disk)
         except StorageError as error:
@@ -146,7 +146,7 @@ class Checkpoints:
         if unfinished is not None:
             unfinished.return_work()
             self._directories.has_changed |= unfinished.sync_root
-        # Logs that change from now on only matter to later journal entries.
+        # Choose the logs now. Later changes belong to journal entries that this checkpoint does not trim.
         wanted = self.dirty if logs is None else set(logs)
         return (yield from self.begin_some([log for log in self.dirty if log in wanted]))
 

@@ -147,11 +147,11 @@ class CheckpointFiles:
         self.cleaned_until: dict[TopicPartition, int] = {}
         # For each partition: the creation id of the directory that the other offsets and the journal describe.
         self.creation_ids: dict[TopicIdPartition, int] = {}
-        # Creation ids that changed since the last checkpoint began. The journal may not have their entries yet, and
-        # describe the former directories. UNKNOWN_CREATION: the directory was removed.
+        # Creation ids that changed since the last checkpoint began. They are not written yet, because the journal may
+        # still describe the former directories. UNKNOWN_CREATION: the directory was removed.
         self._changed_creation_ids: dict[TopicIdPartition, int] = {}
-        # Creation ids that changed before the checkpoint in progress began, which will write them. Until then, the
-        # journal may lack them, too.
+        # Creation ids that changed before the running checkpoint began. That checkpoint writes them, once the journal
+        # has their entries.
         self._begun_creation_ids: dict[TopicIdPartition, int] = {}
         self._written_creation_ids: dict[TopicIdPartition, int] = {}
         # The first failure of a sync, after which the segments may lack records. It stays until a restart.
@@ -194,8 +194,8 @@ class CheckpointFiles:
     def write(self, disk: Disk) -> None:
         """Write all files. The caller holds the lock."""
         self._unwritten = True
-        # Creation ids come first: the journal may only be trimmed when it is known which directory the rest of it
-        # belongs to.
+        # Write the creation ids first. Once the journal is trimmed, only they say which directory its remaining entries
+        # belong to.
         self._write_creation_ids(disk)
         for name, offsets in self._files():
             # Most nodes have no compacted topics. A file without entries is not created.
@@ -291,7 +291,7 @@ class CheckpointFiles:
         key = (log.topic, log.partition)
         with self.lock:
             if log.is_closed:
-                return  # the files describe the partition that replaced it
+                return  # the entries under this name may belong to a new log by now
             self._lower(disk, CLEANER_OFFSETS, self.cleaned_until, key, recovery_point)
             self._lower(disk, RECOVERY_POINTS, self.recovery_points, key, recovery_point)
             self._lower(disk, LOG_START_OFFSETS, self.log_starts, key, log_start)
@@ -325,7 +325,7 @@ class CheckpointFiles:
             else:
                 write_checkpoint(disk, f"{self.directory}/{name}", offsets)
         except StorageError:
-            offsets[key] = before  # so that the next attempt writes it
+            offsets[key] = before  # undo the change, so that a retry still finds something to write
             raise
 
     def record_synced(self, checkpoint: LogCheckpoint) -> None:

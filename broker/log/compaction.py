@@ -104,7 +104,7 @@ def cleanable(
 
 
 def _begins_before(segment: Segment, timestamp: int) -> bool:
-    with suppress(StorageError):  # the compaction reports it
+    with suppress(StorageError):  # the compaction reads this segment too, and reports the error
         for _, header in segment.scan():
             return 0 <= header.max_timestamp < timestamp
     return False
@@ -184,7 +184,7 @@ class Compaction:
                 self._clean(disk, group, replace(rules, end_offset=end_offset), transactions)
             disk.sync_directory(self.log.directory)
         except (StorageError, KafkaError) as error:
-            with suppress(StorageError):  # the next start or compaction removes them
+            with suppress(StorageError):  # files that remain are removed by the next start or compaction
                 self._discard(disk)
             if isinstance(error, KafkaError):
                 raise CorruptionError(f"{self.log} has a batch with unreadable records: {error.message}") from error

@@ -81,14 +81,16 @@ def swapping_all(disk: Disk, directory: str) -> Iterator[None]:
 
 def _end_swapping_all(disk: Disk, directory: str) -> None:
     disk.remove(f"{directory}/{REPLACE_ALL_FILE}")
-    # Durable before the next compaction, whose `.cleaned` files may be incomplete at a crash.
+    # Make the removal durable. Otherwise a crash could restore the file, and recovery would swap in the incomplete
+    # `.cleaned` files of a later compaction.
     disk.sync_directory(directory)
 
 
 def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[str]:
     """Complete or undo interrupted swaps. Returns the names of the files that are then in the directory."""
     if REPLACE_ALL_FILE in names:
-        disk.sync_directory(directory)  # a process may have been killed before that file was durable
+        # The last run may have been killed before the `replace-all` file was durable.
+        disk.sync_directory(directory)
         for name in names:
             if name.endswith(LOG_SUFFIX + CLEANED_SUFFIX):
                 begin_swap(disk, directory, int(name[:20]))

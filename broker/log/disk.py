@@ -111,7 +111,8 @@ class Disk:
         except OSError as error:
             if error.errno not in _NO_DESCRIPTOR_LEFT or not self._files:
                 raise
-            # Connections use up the descriptors. Close half of the open files and continue.
+            # The process is out of file descriptors, for example because of many connections. Close half of the open
+            # files and try again.
             for _ in range((len(self._files) + 1) // 2):
                 self._close_least_recently_used()
             file = self.filesystem.open(path, create=create)
@@ -180,8 +181,9 @@ class Disk:
         return self._read(path)
 
     def read_if_exists(self, path: str) -> bytes | None:
-        """Returns the contents like `read_all`, or None if the file does not exist. Saves a separate check for each
-        partition."""
+        """Returns the contents like `read_all`, or None if the file does not exist.
+
+        This saves the system call of a separate `exists` check."""
         try:
             return self._read(path)
         except FileNotFoundError:

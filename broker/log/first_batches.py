@@ -25,7 +25,8 @@ from __future__ import annotations
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader
 
-# Limit of the producers of one partition whose retry is awaited. The oldest is forgotten, and has to retry once more.
+# How many producers with a refused batch a partition remembers. Beyond that, the oldest is forgotten, and has to retry
+# once more.
 REFUSED_PRODUCERS_MAX = 10_000
 
 
@@ -67,8 +68,9 @@ class FirstBatches:
         self._refused[header.producer_id] = header.producer_epoch, range(lowest, sequence + 1)
 
     def forgotten(self, producer_id: int) -> None:
-        """The state of this producer has expired, or did not fit into the memory."""
-        if producer_id < CHOSEN_PRODUCER_ID_MIN:  # a chosen id does not say which producers are older
+        """Record that the partition has dropped this producer's state, because it expired or did not fit in memory."""
+        # Only ids that brokers assign grow with time. Larger ids are chosen by programs, and say nothing about age.
+        if producer_id < CHOSEN_PRODUCER_ID_MIN:
             self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
 
     def clear(self) -> None:

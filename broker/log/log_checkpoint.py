@@ -36,7 +36,7 @@ class LogChanges:
     new_files: tuple[str, ...]  # a subset of `files`; not empty for a new directory
     leader_epochs: bytes | None  # new content of the leader epoch file
     producers: LargeSnapshot | None
-    has_new_start: bool  # whether the log began again before this checkpoint
+    has_new_start: bool  # whether the log dropped all records and restarted since the previous checkpoint
 
 
 class LogCheckpoint:
@@ -120,7 +120,7 @@ def _take_changes(log: PartitionLog) -> LogChanges:
     """Write everything in memory to the files and return what must be synced. Afterwards the log is clean."""
     assert not log.failure, log.failure
     log.write_pending()
-    _ = log.producer_states  # loads them
+    _ = log.producer_states  # reading the property loads the producer state
     snapshots = log.producer_snapshots
     snapshots.take_snapshot(log.segments, log.written_end_offset)
     producers = snapshots.begin_large_snapshot(log.segments, log.written_end_offset)

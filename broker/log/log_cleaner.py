@@ -89,7 +89,8 @@ class LogCleaner:
 
     def _first_dirty_offset(self, log: PartitionLog) -> int:
         offset = self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
-        return offset if offset <= log.log_end_offset else 0  # the directory was put back from an older copy
+        # An offset beyond the log's end means that an operator has restored an older copy of the directory.
+        return offset if offset <= log.log_end_offset else 0
 
     def start_over(self, log: PartitionLog) -> None:
         """Durably mark the whole log as not compacted. Raises StorageError."""
@@ -106,12 +107,12 @@ class LogCleaner:
     def failed(self, log: PartitionLog, error: StorageError, now_ms: int) -> None:
         compaction, self._running = self._running, None
         if log.is_closed or (compaction is not None and compaction.is_outdated):
-            return  # its files changed while they were read: not a failure
+            return  # not a failure: the log's files changed while the compaction read them
         if isinstance(error, DamageFound):
             report_damage(log, error.segment, error.damage)
             return
         if log.segments.damaged:
-            return  # a check has found damage in the meantime
+            return  # the log has known damage; it is compacted again after the repair
         if isinstance(error, (CorruptionError, SyncFailed)):
             self._give_up(log, error)
             return

@@ -92,9 +92,11 @@ class LogManager:
         self.offline: Mapping[TopicPartition, str] = self._opening.offline
         # Partitions that have records in the journal, but no log: it was deleted or lost.
         self.journalled_without_log = self._opening.journalled_without_log
-        # Partitions whose former directory was put back (see replay.py): the last run's high watermarks do not apply.
+        # Partitions whose directory was missing in an earlier run, and that an operator has put back since (see
+        # replay.py). The high watermarks of the last run do not apply to them.
         self.put_back: Container[TopicIdPartition] = self._opening.put_back
-        # For partitions that were put back: the log end offset in the directory that was used meanwhile, if any.
+        # For each partition in `put_back`: the log end offset of the directory that this node used while the original
+        # one was missing, if known.
         self.replaced_ends: Mapping[TopicIdPartition, int] = self._opening.replaced_ends
         self._by_name: dict[TopicPartition, PartitionLog] = {}
         # What the start found: whether the last shutdown was clean, and whether there was any partition.
@@ -102,8 +104,8 @@ class LogManager:
         self._directories = PartitionDirectories(self.disk, data_directory)
         self._checkpoints = Checkpoints(self.disk, self.files, self._directories, self._is_current)
         self.producer_limit = ProducerLimit(producers_max)
-        # Whether the metadata may lack partitions, because it is old or of another cluster. Their directories are then
-        # neither renamed nor replaced. `unassigned` has their names.
+        # Whether the cluster metadata may lack partitions, because it is outdated or from another cluster. Directories
+        # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
         self.unassigned: list[str] = []
 
@@ -194,9 +196,10 @@ class LogManager:
         self._opening.decide_later_segments(has_lost_power=self.disk.exists(self._path(MAY_LACK_RECORDS)))
 
     def journal_returned(self, journal: Journal) -> list[TopicIdPartition]:
-        """Append a journal entry for each directory that was put back, so that later entries apply to it.
+        """Append a journal entry for each partition directory that an operator has put back.
 
-        Returns the partitions of these directories. Call it after each replay, before anything is appended."""
+        Later entries then apply to that directory, and not to the one that had replaced it. Returns the partitions of
+        these directories. Call it after each replay, before anything is appended."""
         returned = [log for log in self._opening.take_returned() if not log.is_closed]
         for log in returned:
             payload = encode_truncate(log.topic_id, log.partition, log.log_end_offset, log.creation_id)
@@ -204,7 +207,7 @@ class LogManager:
         return [(log.topic_id, log.partition) for log in returned]
 
     def name_returned(self, journal: Journal) -> None:
-        """Durably record the directories that were put back, in the journal and in the checkpoint files.
+        """Durably record the directories that an operator has put back, in the journal and in the checkpoint files.
 
         Call it at the start, while no other thread commits. Without the checkpoint files, the next start would treat
         the directories as put back again, and refuse them if a power failure has cut records that were not synced.
@@ -298,7 +301,7 @@ class LogManager:
         return self.logs.get((topic_id, partition))
 
     def had_directory(self, key: TopicIdPartition) -> bool:
-        """Whether the journal or the checkpoint files may describe a directory of this replica, which has no log."""
+        """For a replica without a log: whether the journal or the checkpoint files show that it had a directory."""
         in_journal = key in self.journalled_without_log or key in self._opening.mentioned_without_log
         return in_journal or key in self.files.creation_ids
 

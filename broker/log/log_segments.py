@@ -17,9 +17,10 @@ from millstream.broker.log.segment import Damage, Segment
 from millstream.broker.log.stored_slices import StoredSlices
 from millstream.wal import CorruptionError
 
-# Remembered end positions of a log: as many consumers can read different parts without a lookup.
+# How many end positions of reads a log remembers. That many consumers can continue without an index lookup.
 POSITIONS_KEPT = 32
-# Remembered start positions of a log: a reader can be as many fetches behind another one without a lookup.
+# How many start positions of reads a log remembers. A reader that is up to this many fetches behind another one needs
+# no index lookup.
 USED_POSITIONS_KEPT = 4
 
 
@@ -193,7 +194,7 @@ class LogSegments(Sequence[Segment]):
             self.disk.forget(segment.marker_path)
             self.disk.sync_directory(self.directory)
         else:
-            self.disk.forget(segment.log_path)  # somebody may have put another file in its place
+            self.disk.forget(segment.log_path)  # close the file: an operator may have replaced it with an intact copy
             self.disk.remove(segment.marker_path)
 
     # --- adding ----------------------------------------------------------------------------------------------------
@@ -212,7 +213,7 @@ class LogSegments(Sequence[Segment]):
         try:
             base_offset = min(self.active.find_end_offset(), log_end_offset)
         except CorruptionError:
-            base_offset = log_end_offset  # a header is damaged, which a check will find
+            base_offset = log_end_offset  # a batch header is damaged; the segment check will report it
         segment = Segment(self.disk, self.directory, base_offset, 0)
         self.disk.create(segment.log_path)
         self.add(segment)

@@ -61,18 +61,21 @@ class LogOpening:
         self.offline: dict[TopicPartition, str] = {}
         # Partitions that may be opened later, with the known size of their journal entries in bytes.
         self.reopenable: dict[TopicPartition, int] = {}
-        # Partitions whose directory was put back. What this node has stored about them describes another directory.
+        # Partitions whose directory was missing in an earlier run, and that an operator has put back since. The
+        # checkpoint files describe the directory that had replaced it.
         self.put_back: set[TopicIdPartition] = set()
-        # What happens to segments that do not continue their log, and the partitions for which that is not known yet.
+        # What recovery does with valid records that follow a gap in a log.
         self.later_segments = LaterSegments.REMOVE
         # The SYNCED entries of the journal. Set before the logs are loaded, if the journal has any.
         self.synced = SyncedLogs()
+        # Partitions with missing records, until `decide_later_segments` loads them or takes them offline.
         self._undecided: dict[TopicPartition, tuple[LogIdentity, MissingRecords]] = {}
         # Partitions that got a new directory after the last checkpoint, which still has the former creation id.
         self._begun_again: set[TopicIdPartition] = set()
         # Whether the replay removed records that the journal may not have had yet when they were acknowledged.
         self.has_cut_unjournalled = False
-        # Logs that were put back, and that need a journal entry: the journal describes another directory, too.
+        # Logs whose directory an operator has put back. Each needs a journal entry that names its directory, because
+        # the journal also has entries of the directory that had replaced it.
         self._returned_logs: list[PartitionLog] = []
         self._replaced = ReplacedDirectories(disk, files.directory, self._reserve_space)
         self.replaced_ends = self._replaced.ends
@@ -94,8 +97,8 @@ class LogOpening:
     def in_order(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         """Returns the partitions in the order in which to load them.
 
-        An operator may have copied a directory to another name. The first one that is loaded is served. So those that
-        the checkpoint files name come first, and then short names: most people append something to that of a copy."""
+        If an operator has copied a directory to another name, the one that is loaded first is served. So partitions in
+        the checkpoint files come first. Short names follow, because a copy usually has a longer name."""
         known = self._files.recovery_points
         return sorted(partitions, key=lambda key: (key not in known, 0 if key in known else len(key[0])))
 
@@ -139,7 +142,7 @@ class LogOpening:
                 synced_end_offset=synced.end_offset,
             )
             if recovery_point is None:
-                # Never checkpointed: this file and the names in the directory may only be in the page cache.
+                # The log has had no checkpoint, so partition.metadata and the file names may only be in the page cache.
                 metadata = encode_metadata(identity.topic_id, identity.creation_id)
                 self._disk.rewrite(f"{directory}/{METADATA_FILE}", metadata, 0)
                 log.mark_dirty()
@@ -156,7 +159,7 @@ class LogOpening:
             verified,
             self._reserve_space,
             log.recovery_point,
-            # Nothing else remembers where a log starts that was put back.
+            # The checkpoint files have no start offset for a directory that an operator has put back.
             log.log_start_offset if is_returned else start_offset,
             log.log_end_offset,
             described=described_creation if is_returned else UNKNOWN_CREATION,
@@ -171,8 +174,8 @@ class LogOpening:
     def load_begun_again(self, entries: Iterable[Entry]) -> None:
         """Load the logs with missing records whose replica moved away and came back since the last checkpoint.
 
-        Their directory is new, and was not put back. A power failure may have taken records from it before the journal
-        had to have them."""
+        Their directory only looks like one that an operator has put back: this node has created it. A power failure may
+        have taken records from it that the journal did not need to have yet."""
         directories: dict[TopicIdPartition, int | None] = {}  # None: the replica moved away
         for entry in entries:
             if entry.kind in (REMOVED, RESTARTED):
@@ -251,13 +254,14 @@ class LogOpening:
 
     @property
     def has_returned(self) -> bool:
-        """Whether a checkpoint describes another directory than the one that was loaded."""
+        """Whether a loaded directory is not the one in the checkpoint files, as after an operator has put it back."""
         return any(not replay.is_described for replay in self._replays.values())
 
     def find_entries_of_returned(self, entries: Iterable[Entry]) -> None:
-        """Find out which directories the first entries describe. Call it with the whole journal, before `apply`.
+        """For each directory that an operator has put back, find out whether the journal's first entries belong to it.
 
-        If the journal has the entry that began the other directory, the entries before it describe this one."""
+        They do if the journal also has the entry that began the directory that replaced it. Call it with the whole
+        journal, before `apply`."""
         for entry in entries:
             if entry.kind == RESTARTED:
                 decoded = decode(entry.kind, entry.payload)
@@ -305,15 +309,16 @@ class LogOpening:
             self._returned(replay)
 
     def _expect_more(self, log: PartitionLog) -> None:
-        """Assume that a directory that was put back lacks records, with flush=os and flush=interval.
+        """With flush=os and flush=interval, assume that a directory that an operator has put back lacks records.
 
-        The directory that replaced it may have had newer records, and in these modes nothing says how many."""
+        The directory that replaced it may have had newer records, and in these modes the journal does not say how
+        many."""
         key = (log.topic_id, log.partition)
         if key in self.put_back and self.later_segments is not LaterSegments.REMOVE:
             self.replaced_ends[key] = max(self.replaced_ends.get(key, 0), log.log_end_offset + 1)
 
     def _returned(self, replay: LogReplay) -> None:
-        """Record a directory that was put back, and give it a creation id if it has none.
+        """Record a directory that an operator has put back, and give it a creation id if it has none.
 
         From now on, journal entries must be able to refer to it. Earlier versions wrote no creation id."""
         log = replay.log
@@ -329,7 +334,7 @@ class LogOpening:
             replay.refused = error
 
     def take_returned(self) -> list[PartitionLog]:
-        """Returns the logs that were put back and need a journal entry, and clears that list."""
+        """Returns the logs whose directory an operator has put back and that need a journal entry. Clears that list."""
         returned, self._returned_logs = self._returned_logs, []
         return returned
 
@@ -442,9 +447,8 @@ class LogOpening:
 
 
 def _later_segments_of_returned(identity: LogIdentity) -> LaterSegments:
-    """Returns what recovery does with records after a gap, in a directory that was put back.
+    """Returns what recovery does with records after a gap, in a directory that an operator has put back.
 
-    The journal does not have the records of a directory that was put back.
-
-    An operator removes the creation id to continue with the records that are left."""
+    The journal cannot fill the gap, so the directory is refused. To accept the loss and continue with the records that
+    are left, the operator removes its creation id."""
     return LaterSegments.SET_ASIDE if identity.creation_id == UNKNOWN_CREATION else LaterSegments.REFUSE

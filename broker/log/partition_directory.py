@@ -245,7 +245,7 @@ class PartitionDirectories:
         return f"{self._data_directory}/{directory_name(topic, partition)}"
 
     def refuse_other_case(self, topic: str, partition: int) -> None:
-        """Raise StorageError if the directory is that of a topic which differs only in case. macOS ignores it."""
+        """Raise StorageError if another topic has this directory, because the file system ignores case, as on macOS."""
         name = directory_name(topic, partition)
         if not self._disk.exists(self.path(topic, partition)):
             return

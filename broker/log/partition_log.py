@@ -115,7 +115,7 @@ class PartitionLog:
         self.recovery = RecoveryPoint(self, recovery_point)
         self.new_files = NewFiles(disk, identity.directory, created_files)
         self.catch_up_source = CatchUpSource(disk, identity.directory, self.new_files, catch_up_leader_id)
-        # How often it was compacted since it was opened.
+        # Number of compactions since the log was opened.
         self.compaction_count = 0
         self.is_dirty = False
         # Called at the first change after a checkpoint. The log manager sets it.
@@ -229,10 +229,10 @@ class PartitionLog:
         return entry, sync.run, is_optional
 
     def begin_sync(self) -> SegmentSync | None:
-        """Returns the sync of everything that is written, for any thread.
+        """Returns a `SegmentSync` that makes all written records durable. Any thread may run it.
 
         If it has run before `write_out`, the committer has nothing more to sync, and other appends do not wait for it.
-        None if the journal must have the records."""
+        Returns None if the records must be written to the journal instead, see synced_entries.py."""
         point, files = self.recovery, self.recovery.files
         if self.creation_id == UNKNOWN_CREATION or point.has_new_start or files is None or files.sync_failure:
             return None
@@ -271,7 +271,8 @@ class PartitionLog:
     def truncate_unsynced(self, offset: int) -> str | None:
         """Do `truncate_to` without its last sync. Returns the file that must be synced before the next append."""
         assert not self.has_pending, f"{self}: write_out before truncate_to"
-        # Also if nothing is removed now: the replay of the TRUNCATE entry would remove later records.
+        # Forget earlier SYNCED entries even if no record is removed, so that the next one is not optional. Otherwise a
+        # replay of the TRUNCATE entry would remove later records.
         self._segment_sync = None
         return self._truncate(offset) if offset < self.log_end_offset else None
 

@@ -275,7 +275,7 @@ class ProducerSnapshots:
         self.use(states)
         if states:
             self.empty_until = -1
-            self._write(states, segments, end_offset)  # a truncation loads this snapshot
+            self._write(states, segments, end_offset)  # after a truncation, the state is restored from this snapshot
 
     def drop_above(self, recovery_point: int) -> None:
         """Remove snapshots above the recovery point after a crash: they may include records that were lost."""

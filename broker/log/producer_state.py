@@ -40,10 +40,10 @@ from millstream.protocol.records import TRANSACTIONAL_BIT, BatchHeader, HeaderFi
 ACTIVE_MAX = 5_000
 # How many producers are encoded at once. This takes about two milliseconds.
 ENCODED_AT_ONCE = 500
-# Limit of the producers of one partition whose first transactional batch is awaited. The oldest is forgotten, and has
-# to retry.
+# How many transaction verifications (KIP-890) a partition keeps while it waits for their first batch. Beyond that, the
+# oldest is forgotten, and its producer has to retry.
 VERIFICATIONS_MAX = 10_000
-# An open transaction is late when this time has passed since the longest timeout that a transaction can have.
+# An open transaction is late once its producer has written nothing for the maximum transaction timeout plus this time.
 LATE_AFTER_TIMEOUT_MS = 5 * 60_000
 # How many expiry checks are remembered. An idle producer expires at most 1/20 of `producer.id.expiration.ms` too late.
 CHECKS_KEPT = 20
@@ -191,7 +191,9 @@ class ProducerStates:
         if epoch == entry.producer_epoch:
             if sequence != entry.next_sequence:
                 if is_transactional and entry.last_offset == NO_OFFSET:
-                    self._check_first(header)  # its batches have expired, or were deleted before this replica began
+                    # Only a marker of this producer is known. Its batches have expired, or were deleted before this
+                    # replica began.
+                    self._check_first(header)
                     return None
                 earlier = entry.find(sequence, last_offset_delta)
                 if earlier is None:
@@ -256,7 +258,7 @@ class ProducerStates:
             first_sequence = 0
         verification = self._verifications.get(producer_id)
         if verification is not None and verification.producer_epoch > producer_epoch:
-            # A fenced producer must not replace the verification of its successor. Its own has no effect.
+            # A fenced producer must not replace the verification of its successor, so it gets one that is not stored.
             return Verification(producer_epoch, first_sequence, has_own_epoch=has_own_epoch)
         if verification is None or verification.producer_epoch != producer_epoch:
             if len(self._verifications) >= VERIFICATIONS_MAX:
@@ -441,7 +443,8 @@ class ProducerStates:
     def expire(self, now_ms: int, expiration_ms: int, end_offset: int) -> Steps[int]:
         """Remove producers that were idle for `expiration_ms` and have no open transaction. Returns their number.
 
-        `end_offset` is that of the log. With it, later calls know who has written in the meantime."""
+        `end_offset` is the log end offset. It is remembered, so that later calls can tell which producers have written
+        since."""
         if self.restored_until and expiration_ms > RESTORED_KEPT_MS:
             self._checks.append((now_ms + RESTORED_KEPT_MS - expiration_ms, self.restored_until))
         self.restored_until = 0

@@ -71,7 +71,8 @@ def read(
     place = segments.read_positions.use(offset) or _locate(segments, offset)
     segment, position = place
     if segment.damage:
-        segment.intact_bytes(position)  # also if the file has lost its last batches
+        # Raises KnownDamage at a damaged position, which may be the end of a file that has lost its last batches.
+        segment.intact_bytes(position)
     if position >= segment.size_bytes:
         # The remembered position was the end of a segment, or compaction removed everything after it. Continue in the
         # next segment.
@@ -100,7 +101,7 @@ def read(
         raise CorruptionError(f"{segment.log_path} is shorter than the {segment.size_bytes} bytes written to it")
     whole, next_offset = whole_batches(data, end_offset, segment, position, length)
     if whole > max_bytes:
-        whole = 0  # more was read only to get the header
+        whole = 0  # the read exceeded `max_bytes` only to get a whole header; the batch does not fit
     if not whole:
         if not at_least_one_batch:
             return ReadResult(b"", offset)
@@ -110,7 +111,7 @@ def read(
     segments.read_positions.remember(next_offset, segment, position + whole)
     if whole == len(data):
         return ReadResult(data, next_offset)
-    # A view, unless it would keep much more data in memory than it shows.
+    # Return a view without copying, unless it would keep a much larger buffer in memory.
     return ReadResult(memoryview(data)[:whole] if whole > len(data) // 2 else data[:whole], next_offset)
 
 

@@ -203,7 +203,7 @@ def _check_joins(
         if following.base_offset > recovery_point:
             return
         if segment.base_offset in marked:
-            continue  # its check takes missing offsets for a damage
+            continue  # this segment is checked later, and that check reports missing offsets as damage
         try:
             end_offset = segment.find_end_offset()
         except CorruptionError:
@@ -224,11 +224,11 @@ def _check_joins(
 def _lacks_start(
     identity: LogIdentity, segments: list[Segment], log_start_offset: int, later_segments: LaterSegments
 ) -> bool:
-    """Whether the first segments were lost before the recovery point passed them. Raises MissingRecords if the system
-    kept running, because nothing explains it.
+    """Whether the log's first segments are missing, although they were not synced yet and later ones have records.
 
-    With `flush=commit`, the journal's replay finds out. An empty segment is the beginning of a log that was restarted
-    at a higher offset. The start offset is recorded before it gets records."""
+    Raises MissingRecords if no power failure explains the loss. Always False with `flush=commit`, where the replay of
+    the journal detects it. Empty segments do not count: a log that restarts at a higher offset creates its segment
+    first, and records the new start offset before it gets records."""
     is_missing = (
         later_segments is not LaterSegments.REMOVE
         and bool(segments)
@@ -261,8 +261,8 @@ def _base_offsets(names: list[str]) -> list[int]:
 def _remove_leftovers(disk: Disk, directory: str, names: list[str]) -> None:
     """Remove partly deleted files and indexes without a segment.
 
-    Not before it is known that no synced segment is missing. An operator may put it back, and then needs its
-    transaction index."""
+    Call it only after checking that no synced segment is missing. An operator may restore a missing segment, which then
+    needs its transaction index."""
     known = set(_base_offsets(names))
     for name in names:
         orphan = name.endswith(SEGMENT_SUFFIXES) and name[:20].isdigit() and int(name[:20]) not in known
@@ -288,7 +288,8 @@ def _make_missing_indexes(
         paths = (segment.offset_index.path, segment.time_index.path)
         if has_entries and segment.size_bytes and any(path.rpartition("/")[2] not in names for path in paths):
             if segment.transaction_index.path.rpartition("/")[2] not in names:
-                # Somebody removed the indexes. If this segment has aborted transactions, consumers would read their
-                # records as committed. This index comes first: only the absence of the others shows that it is missing.
+                # The transaction index may have been removed with the others. Without it, consumers would read aborted
+                # records as committed. Restore it first: once the other indexes exist, nothing shows that it is
+                # missing.
                 producers.restore_transaction_index(segments[:number], recovery_point)
             segment.rebuild_indexes(index_interval_bytes)

@@ -61,14 +61,14 @@ class RecoveryPoint:
         self._lowest_end_offset: int | None = None
         # The node's checkpoint files. The log manager sets them.
         self.files: OffsetFiles | None = None
-        # Whether the log began again at another offset since the last checkpoint.
+        # Whether the log dropped all records and restarted at another offset since the last checkpoint.
         self.has_new_start = False
 
     @property
     def synced_end_offset(self) -> int:
         """The offset below which the segments are synced.
 
-        Unlike `offset`, it is not too high for a moment when a checkpoint ends after a truncation."""
+        `offset` can be too high for a moment, when a checkpoint ends after a truncation. This value never is."""
         offset, lowest = self.offset, self._lowest_end_offset
         return offset if lowest is None else min(offset, lowest)
 
@@ -88,12 +88,12 @@ class RecoveryPoint:
         if not self._is_above(end_offset):
             return
         before = self.offset
-        # Lowered before the files, so that a checkpoint that ends in between does not write the old one.
+        # Lower the value in memory first, so that a checkpoint that ends meanwhile does not write the old one.
         self.offset = min(before, end_offset)
         try:
             self._lower_files(end_offset, self._log.disk)
         except StorageError:
-            self.offset = before  # so that the next attempt writes it
+            self.offset = before  # undo the change, so that a retry still lowers the offsets in the files
             raise
 
     def restarted(self) -> None:

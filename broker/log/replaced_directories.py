@@ -1,4 +1,4 @@
-"""Records that were written while the directory of a partition was missing, if the directory was put back.
+"""Saves the records that a partition got while its directory was missing, after an operator has put that one back.
 
 The partition is served from the directory that was put back. The records of the other one cannot follow them: both have
 the same offsets. An operator may have deleted that directory, but the journal still has its latest records. They are
@@ -42,7 +42,7 @@ class ReplacedDirectories:
         self._data_directory = data_directory
         self._reserve_space = reserve_space
         self._replays: dict[PartitionLog, LogReplay] = {}
-        # Logs whose replaced directory had large appends.
+        # Logs whose saved records have gaps, because large appends are not in the journal.
         self._incomplete: set[PartitionLog] = set()
         # Where the logs in the replaced directories ended, according to the journal.
         self.ends: dict[TopicIdPartition, int] = {}
@@ -67,9 +67,9 @@ class ReplacedDirectories:
         if replay is None:
             directory = self._directory(returned)
             if entry.kind != APPEND or self._disk.exists(directory):
-                return  # an earlier start has kept the records
+                return  # there are no records to save, or an earlier start has saved them
             replay = self._replays[returned.log] = self._create(returned, f"{directory}{UNFINISHED_SUFFIX}")
-            # The journal may have dropped earlier entries.
+            # Start the log at this batch, because the journal may have been trimmed before it.
             start_offset = read_batch_header(entry.records).base_offset
             replay.log.truncate_fully_and_start_at(start_offset)
             replay.verified = VerifiedBatches(start_offset)
@@ -82,14 +82,14 @@ class ReplacedDirectories:
 
     def _create(self, returned: LogReplay, directory: str) -> LogReplay:
         log, creation_id = returned.log, returned.described
-        self._disk.remove_directory(directory)  # an earlier start was interrupted here
+        self._disk.remove_directory(directory)  # left over if an earlier start was interrupted
         self._disk.make_directory(directory)
         self._disk.write_new(f"{directory}/{METADATA_FILE}", [encode_metadata(log.topic_id, creation_id)])
         identity = LogIdentity(directory, log.topic, log.topic_id, log.partition, creation_id)
         return LogReplay(create_log(self._disk, identity, log.config), VerifiedBatches(0), self._reserve_space, 0, 0, 0)
 
     def finish(self) -> dict[PartitionLog, StorageError]:
-        """Make the records durable. Returns the error for each put-back log for which that failed."""
+        """Make the saved records durable. Returns the errors, by the log of the partition whose records failed."""
         failed = {}
         for returned, replay in self._replays.items():
             if replay.is_removed:

@@ -45,7 +45,7 @@ from millstream.broker.log.unsynced_tail import VerifiedBatches
 from millstream.protocol.records import BatchHeader, iterate_batches
 from millstream.wal import StorageError
 
-# Disk space that a replay leaves free when it writes records again that it has removed. The rest of a start needs it.
+# Disk space that stays free for the rest of the start, even when a replay only rewrites records that it has removed.
 REWRITE_FREE_BYTES_MIN = 256 * 1024
 
 
@@ -72,7 +72,8 @@ class LogReplay:
     deleted_end: int = 0
     # Whether the replica was removed and not created again later.
     is_removed: bool = False
-    # Creation id of the directory that the entries at this place of the journal describe. UNKNOWN_CREATION: this one.
+    # Creation id of the directory to which the journal entries now being replayed belong. UNKNOWN_CREATION stands for
+    # the directory of `log`.
     described: int = UNKNOWN_CREATION
     # Whether a later journal entry (RESTARTED) is the first one of this log's directory.
     begins_later: bool = False
@@ -87,12 +88,12 @@ class LogReplay:
 
     @property
     def is_described(self) -> bool:
-        """Whether the entries at this place of the journal belong to the directory of this log."""
+        """Whether the journal entries now being replayed belong to the directory of this log."""
         return self.described in (UNKNOWN_CREATION, self.log.creation_id)
 
     def note_directory(self, entry: LogEntry) -> None:
-        """Update `described` if the entry has the creation id of the directory that it and the next ones belong to."""
-        if entry.creation_id or entry.kind == RESTARTED:  # earlier versions do not tell directories apart
+        """Update `described` if the entry names a directory. This entry and the following ones belong to it."""
+        if entry.creation_id or entry.kind == RESTARTED:  # earlier releases write RESTARTED without a creation id
             self.described = entry.creation_id
 
     def apply(self, entry: LogEntry) -> bool:
@@ -194,7 +195,7 @@ class LogReplay:
     def _take_space(self, size_bytes: int) -> None:
         """Reserve disk space for a batch, from what this replay has freed if possible.
 
-        Raises StorageError if the disk is full. Removed files free nothing if a snapshot still has them."""
+        Raises StorageError if the disk is full. Removed files free nothing while a file system snapshot has them."""
         log = self.log
         if size_bytes <= self.freed_bytes and log.disk.free_bytes(log.directory) - size_bytes >= REWRITE_FREE_BYTES_MIN:
             self.freed_bytes -= size_bytes

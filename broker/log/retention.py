@@ -46,7 +46,8 @@ def _expired_count(log: PartitionLog, now_ms: int, high_watermark: int, remote_e
     has_limits = config.delete
     if remote_end_offset is not None:
         retention_ms, retention_bytes = config.effective_local_retention_ms, config.effective_local_retention_bytes
-        has_limits = True  # as in Kafka, also if remote segments are kept for ever (cleanup.policy is empty)
+        # As in Kafka, local retention applies even if cleanup.policy is empty and remote segments never expire.
+        has_limits = True
     excess_bytes = 0
     if has_limits and retention_bytes >= 0:
         excess_bytes = sum([segment.size_bytes for segment in segments]) - retention_bytes

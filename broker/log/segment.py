@@ -144,7 +144,7 @@ class Segment:
             if not self._is_max_timestamp(timestamp):
                 self.rebuild_indexes()
         except CorruptionError:
-            return  # the records are damaged: reads report it
+            return  # the segment is damaged; a read of these records will report that
 
     def _scan_max_timestamp(self) -> None:
         """Find the largest timestamp if the time index is empty. Batches before the last offset index entry then have
@@ -152,7 +152,7 @@ class Segment:
         try:
             self._refresh_max_timestamp(self.trusted_start(self.base_offset + RELATIVE_OFFSET_MAX))
         except CorruptionError:
-            return  # reads report the damage
+            return  # the segment is damaged; a read of these records will report that
 
     def _is_max_timestamp(self, timestamp: int) -> bool:
         offset = self.offset_of_max_timestamp

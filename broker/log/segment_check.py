@@ -49,7 +49,8 @@ STEP_BATCHES = 128
 # The unit in which a disk loses data.
 PAGE_BYTES = 4096
 
-# How many batches with an unexpected leader epoch one read checks. With more, the expectation is wrong.
+# How many batches with an unexpected leader epoch one read checks for damage. If there are more, the log's leader
+# epochs are wrong rather than the batches.
 DOUBTED_MAX = 4
 
 
@@ -124,7 +125,8 @@ class SegmentCheck:
     ) -> None:
         """`position` is that of the first batch to check, and `offset` its base offset.
 
-        Nothing confirms the offsets of a batch between a gap and a damage. It counts as intact if `trusts_gaps`."""
+        The base offset of a batch that follows an offset gap and precedes damaged bytes cannot be verified. Such a
+        batch counts as intact only with `trusts_gaps`."""
         self._trusts_gaps = trusts_gaps
         self.damage: list[Damage] = []
         self.position = position
@@ -184,12 +186,12 @@ class SegmentCheck:
         after_gap = self._after_gap
         self._doubt_last_batch()
         if after_gap is not None and header.base_offset == after_gap[1] + after_gap[2]:
-            self._accept(header)  # the one before it fits exactly between its neighbours
+            self._accept(header)  # this batch is right: the previous one would fill the gap exactly
         else:
             self.position += header.size_bytes
 
     def _doubt_last_batch(self) -> None:
-        """Start a damaged range here, or at the last batch if a gap comes before that."""
+        """Start a damaged range at the current position, or at the previous batch if that follows an offset gap."""
         if self._after_gap is not None:
             self._damaged_from, self._next_offset, _ = self._after_gap
             self._after_gap = None
@@ -266,14 +268,14 @@ class SegmentCheck:
         return header
 
     def _is_epoch_confirmed(self, header: BatchHeader, following: BatchHeader | None) -> bool:
-        """Whether the log's leader epochs are wrong or incomplete, and not the batch."""
+        """Whether a batch's unexpected leader epoch is right, and the log's epochs are wrong or incomplete."""
         epoch, expected = header.partition_leader_epoch, self._expected
         if epoch == self._unexpected_epoch:
             return True
         if following is not None and following.partition_leader_epoch == epoch and not expected.has_epoch(following):
             return True
-        # A replica that caught up with a compacted log has not seen where an epoch began. A repair can bring older
-        # batches.
+        # A replica that copied a compacted log may have recorded the start of an epoch too late. A repair can then
+        # bring earlier batches of that epoch.
         next_epoch = expected.epoch_of(expected.end_offset) if following is None else following.partition_leader_epoch
         return expected.is_compacted and expected.epoch_of(header.last_offset) < epoch <= next_epoch
 
@@ -361,7 +363,7 @@ async def check_segment(
                     raise
             if after_step is not None:
                 await after_step(check.position - position)
-    # If `segment.damage` has changed, a faster check has read these bytes later than this one.
+    # If `segment.damage` has changed meanwhile, another check has reported a newer result. Keep that one.
     if is_current() and segment.damage == known:
         report_damage(log, segment, check.damage)
     return is_current()
@@ -372,7 +374,7 @@ def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
 
     A replica that copies them cannot notice that by their checksums. Raises StorageError."""
     if not read.records:
-        return is_damaged_at(log, offset)  # the next batch may be too far ahead
+        return is_damaged_at(log, offset)  # nothing was read, perhaps because the next base offset is too high
     doubted: list[int] = []
     epochs, next_offset, gap_offset = log.leader_epochs, offset, -1
     epoch = epochs.epoch_of(offset)
@@ -384,10 +386,12 @@ def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
             doubted.append(next_offset)
         gap_offset = next_offset if base_offset > next_offset else -1
         if gap_offset == offset:
-            doubted.append(offset)  # the search for the offset passes over a batch that is too far back
+            # The read begins after a gap. It may have skipped a batch whose base offset is too low.
+            doubted.append(offset)
         next_offset = base_offset + last_offset_delta + 1
         position += LOG_OVERHEAD + length
-    # A read ends before a batch that overlaps the one before it. So only the last one can be too far ahead.
+    # A base offset that is too high makes the next batch overlap, and a read ends before an overlap. So only the last
+    # batch needs this check, if it follows a gap.
     doubted[DOUBTED_MAX:] = [gap_offset] if gap_offset >= 0 else []
     return any(is_damaged_at(log, each) for each in doubted)
 
@@ -396,7 +400,7 @@ def is_damaged_at(log: CheckedLog, offset: int) -> bool:
     """Check the first batch that ends at or after `offset` together with its neighbours."""
     segment = log.segments[log.segments.index_of(offset)]
     if segment.damage:
-        return False  # it was checked, and reads omit what is damaged
+        return False  # the segment's damage is known already, and reads skip it
     before = segment.find_batch(offset - 1) if offset > segment.base_offset else None
     position = 0 if before is None else before[0]
     expected = ExpectedSegment.of(log, segment)

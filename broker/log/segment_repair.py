@@ -81,12 +81,12 @@ class NewSegment:
             self.size_bytes += self.disk.append(self._path, buffers)
 
     def certain_damage(self) -> Sequence[Damage]:
-        """Returns the damage of the old file, without intact batches that were only doubted because of their offsets.
+        """Returns the damaged ranges of the old file, without batches whose only flaw is an unverifiable base offset.
 
-        Nothing confirms or contradicts the offsets of these batches."""
+        Such a batch has a valid checksum, but lies between an offset gap and damaged bytes."""
         known = self.old.damage
         found = SegmentCheck(self.expected, trusts_gaps=True).run(self.disk)
-        # If the damage is not inside the known one, a doubted batch overlaps later ones.
+        # Damage outside the known ranges means that such a batch overlaps later ones, so its base offset is wrong.
         is_inside = all(
             any(outer.position <= each.position and each.end_position <= outer.end_position for outer in known)
             for each in found
@@ -156,7 +156,8 @@ class DamageFilling:
         self.next_offset = max(damage.start_offset, log_start_offset)
         self._new = new
         self._written_end_offset = damage.start_offset
-        # The damaged bytes before this position were recognized. None if a batch was taken without that.
+        # Position up to which the damaged bytes were matched with batches of other replicas. None once a batch was
+        # taken without a match, or records were skipped.
         self._position: int | None = damage.position
 
     @property
@@ -169,9 +170,9 @@ class DamageFilling:
         self.next_offset, self._position = max(offset, self.next_offset + 1), None
 
     def take(self, records: Buffer, *, accepts_gaps: bool = False) -> bool:
-        """Append those of these intact batches that belong here. Returns False at one that cannot follow.
+        """Append the batches of `records` that belong into the damaged range. They must be intact.
 
-        Runs on a worker thread. Raises StorageError."""
+        Returns False if a batch cannot follow the previous one. Runs on a worker thread. Raises StorageError."""
         expected, taken, fits = self._new.expected, [], True
         for position, header in iterate_batches(records):
             if self.is_done or header.base_offset >= self.damage.end_offset:

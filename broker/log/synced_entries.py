@@ -85,7 +85,9 @@ class SegmentSync:
         self._synced_end = end_offset
 
     def enter(self, segments: LogSegments, end_offset: int) -> bool:
-        """Record that the journal gets a SYNCED entry up to `end_offset`. Returns whether it is optional."""
+        """Record that the journal gets a SYNCED entry up to `end_offset`.
+
+        Returns whether the entry is optional: producers need not wait for it, see the module docstring."""
         is_optional = segments[0].base_offset <= self._entry_end
         self._entry_end = end_offset
         return is_optional
@@ -101,7 +103,7 @@ class SegmentSync:
             try:
                 self._disk.sync(path, sync_part)
             except SyncFailed as error:
-                self._sync_failed(error)  # the system does not report it to `run` again
+                self._sync_failed(error)  # the kernel reports a failed sync only once, so `run` would miss it
                 raise
 
     def _sync(self) -> None:
@@ -125,7 +127,8 @@ class SegmentSync:
                 self._sync_failed(error)
             raise
         if failure := self._sync_failure():
-            # The system reports a failed sync only once. So this one may have succeeded without the lost records.
+            # Another sync has failed and may have lost records. The kernel reports that only once, so the success of
+            # this sync proves nothing.
             raise SyncFailed(f"{failure}; no large record is acknowledged until this node is restarted")
 
 
@@ -142,15 +145,15 @@ class SyncedLog:
 
 
 class SyncedLogs:
-    """The last entry of each directory that replaces all earlier ones, according to the journal: SYNCED, or one that
-    drops all records.
+    """For each partition directory, the last journal entry that makes all earlier ones obsolete.
 
-    The earlier ones may also belong to a former directory of the same replica."""
+    That is a SYNCED entry, or one that drops all records. The obsolete entries may also belong to a former directory of
+    the same replica."""
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         # By topic id, partition and creation id of the directory.
         self._logs: dict[tuple[bytes, int, int], SyncedLog] = {}
-        # By topic id and partition: the directory that the entries at this place of the journal describe.
+        # By topic id and partition: the creation id of the directory to which the entries now being read belong.
         self._described: dict[tuple[bytes, int], int] = {}
         for entry in entries:
             if entry.kind in (SYNCED, TRUNCATE, RESTARTED, CONTINUED, REMOVED):

@@ -36,7 +36,7 @@ class Truncation:
         `make` does this again if a checkpoint raised them in the meantime."""
         self._log.recovery.prepare(self._offset, disk)
         if self._restore_producers is not None:
-            with suppress(StorageError):  # without them, the log loads its producers when it needs them
+            with suppress(StorageError):  # after a failure, the log loads its producers when it needs them
                 self._producers = self._restore_producers(disk)
 
     def make(self) -> None:

@@ -42,8 +42,8 @@ GIVE_UP = (
     "stop this node and restore the files, or delete the partition's directory to give up its records (they are "
     "copied again if other replicas have them)"
 )
-# Advice for the operator. Without the creation id, the directory counts as one that was put back, so nothing says what
-# it should contain.
+# Advice for the operator in error messages. A directory without its creation id counts as restored from a copy, so the
+# next start does not expect the missing records in it.
 GIVE_UP_OR_KEEP = (
     f"{GIVE_UP}, or copy it to another place and remove the line creation_id from its partition.metadata, to continue "
     "with the records that are left"
@@ -196,9 +196,10 @@ class UnsyncedTail:
     def _batches(
         self, segment: Segment, position: int, end: int, synced_end_offset: int
     ) -> Iterator[tuple[int, memoryview, BatchHeader]]:
-        """Like `verified_batches`, but continues with a synced batch whose header still fits. No crash has torn it.
+        """Like `verified_batches`, but also yields a synced batch with a wrong checksum if its header is plausible.
 
-        A marker is not kept: without its record, nothing says how its transaction ended."""
+        A crash cannot have torn a synced batch, so it is damaged and stays for a repair. A damaged transaction marker
+        ends the log, because its outcome cannot be read."""
         while True:
             for at, batch, header in verified_batches(self._disk, segment.log_path, position, end):
                 yield at, batch, header
@@ -244,8 +245,9 @@ class UnsyncedTail:
         self._disk.sync(path)
 
     def _keep_valid_batches(self, invalid_bytes: int, later_segments: LaterSegments) -> None:
-        """Copy the valid batches after the invalid one, which are cut with it. A crash of the process leaves none:
-        raise MissingRecords if there are any."""
+        """Copy the valid batches that follow the invalid one to a separate file, before the segment is truncated.
+
+        With `LaterSegments.REFUSE`, raises MissingRecords instead: the crash of a process leaves no such batches."""
         disk, path = self._disk, self.segments.active.log_path
         file_size = disk.size(path)
         end = min(file_size, file_size - invalid_bytes + SET_ASIDE_BYTES_MAX)
@@ -263,7 +265,7 @@ class UnsyncedTail:
             disk.forget(copy)
             disk.sync_directory(self._identity.directory)
         except StorageError:
-            disk.remove(copy)  # the next start tries again
+            disk.remove(copy)  # remove the partial copy; the next start tries again
             raise
         logger.warning(
             "%s: records are missing from offset %d on. %d of the %d bytes after them are kept in %s, and `millstream "
