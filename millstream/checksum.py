@@ -13,10 +13,10 @@ from importlib.util import find_spec, module_from_spec
 
 
 def _load() -> Callable[..., int]:
-    package = find_spec("crc32c")  # imports nothing
+    package = find_spec("crc32c")  # finds the package without importing it
     extension = package and PathFinder.find_spec("crc32c._crc32c", package.submodule_search_locations)
     if not extension or not extension.loader:
-        # Another release may have other modules.
+        # This release of the package has another layout, so import it normally.
         from crc32c import crc32c
 
         return crc32c

@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from millstream.broker.tools.testing import Cluster, ClusterClient
 
 BOOTSTRAP_VARIABLE = "MILLSTREAM_BOOTSTRAP"
-# `millstream cluster run` sets both.
+# The URLs of a running cluster's schema registry. `millstream cluster run` sets this and BOOTSTRAP_VARIABLE.
 REGISTRY_VARIABLE = "SCHEMA_REGISTRY_URL"
-# Part of the test's name in the names of topics and groups, which have at most 249 characters.
+# How much of a test's name goes into the names of its topics and groups, which have at most 249 characters.
 TEST_NAME_LENGTH_MAX = 100
 
 _failed = pytest.StashKey[bool]()

@@ -74,7 +74,7 @@ def execute(arguments: Mapping[str, Any]) -> int:
 def read_options(arguments: Mapping[str, Any]) -> BenchOptions:
     # None means "not given": BenchOptions then uses its default, and does not reject the option for the raw client.
     fields = {name: value for name, value in arguments.items() if value is not None or name not in LIBRDKAFKA_ONLY}
-    # The cluster decides about a size that is not given: see topic.py.
+    # Placeholders for topic options that were not given. topic.py chooses the real size from the cluster.
     defaults = {
         "topic": BenchOptions.topic,
         "partitions": max(fields["partitions_per_request"], 1),
@@ -159,7 +159,7 @@ class Interrupt:
 
     def __enter__(self) -> None:
         self._previous_handler = signal.signal(signal.SIGINT, self._on_signal)
-        # With nohup, SIGHUP is ignored.
+        # Handle only signals that have their default action, so that SIGHUP stays ignored under nohup.
         self._ending = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is signal.SIG_DFL]
         for number in self._ending:
             signal.signal(number, signal.default_int_handler)

@@ -74,7 +74,7 @@ class Progress:
 
     def on_fill(self) -> None:
         self.say("Writing the records to read.")
-        self._warmup_s = 0.0  # each of them is read once
+        self._warmup_s = 0.0  # no warm-up, because each of these records is read only once
 
     def on_start(self) -> None:
         self.say(f"Warming up for {self._warmup_s:g} s." if self._warmup_s else "Running.")

@@ -89,7 +89,7 @@ class _Worker:
     def reconnect(self) -> None:
         """Open a new connection after a failure. The old one may be broken, and all further requests would fail."""
         self.client.disconnect()
-        with contextlib.suppress(ClientError, KafkaError):  # the next topic then fails and is counted
+        with contextlib.suppress(ClientError, KafkaError):  # if this fails, the next operation counts the error
             self.client.retry(lambda: self.client.metadata([]), interval_s=_RETRY_INTERVAL_S_MAX)
 
 
@@ -156,7 +156,8 @@ def run_metadata(
     finally:
         shared.stop = True
         for worker in workers:
-            # Not `Thread.join`: if an interrupt ended an earlier call of it, Python takes the thread for finished.
+            # Wait for the worker's thread. `Thread.join` would return at once if Ctrl-C has interrupted an earlier
+            # join.
             with worker.at_work:
                 worker.client.disconnect()  # an interrupt may have left a response unread
         with contextlib.closing(workers[0].client) as client:

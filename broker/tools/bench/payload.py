@@ -70,7 +70,7 @@ class Payload:
 
     @property
     def varies(self) -> bool:
-        """Whether the values are events or lines. They have different sizes, and no room for an identity."""
+        """Whether the values are JSON events or lines of a file. These vary in size, and cannot hold the identity."""
         return bool(self.file) or self.pattern == "events"
 
     @property
@@ -181,7 +181,7 @@ class PreparedBatch:
 
 
 def identity_of(value: bytes | None, headers: list[Header] | None) -> tuple[int, int, int] | None:
-    """(connection id, request number, send time) of a record. None if it has no room for them."""
+    """The identity in a record: (connection id, request number, send time). None if the record is too short."""
     if headers and headers[-1][0] == IDENTITY_HEADER:
         value = headers[-1][1]
     return IDENTITY.unpack_from(value) if value and len(value) >= IDENTITY_BYTES else None

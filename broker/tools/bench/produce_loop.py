@@ -101,7 +101,7 @@ class ProduceLoop:
                 try:
                     data = connection.recv(_READ_BYTES)
                 except BlockingIOError:
-                    continue  # TLS: a message without data
+                    continue  # the socket was readable because of a TLS message without application data
                 except OSError as error:
                     self._disconnect(connection, _reason(error))
                     continue

@@ -143,7 +143,8 @@ class LeaderWatch:
             try:
                 self._update()
             except (ClientError, KafkaError, ProtocolError):
-                # The reconnector requests updates until all connections are restored. Use another broker then.
+                # Disconnect, so that the next update can use another broker. The reconnector keeps requesting updates
+                # until all connections are restored.
                 self._client.disconnect()
 
     def _update(self) -> None:

@@ -40,7 +40,7 @@ class Target:
     brokers: int
     leaders: int  # brokers that lead partitions of the topic
     partitions: int
-    replicas: int  # the fewest of any partition, as for `in_sync_replicas`
+    replicas: int  # this and `in_sync_replicas` are the minimum over all partitions
     in_sync_replicas: int
     min_insync_replicas: int | None
     durability: str

@@ -29,7 +29,7 @@ CLUSTER_DEFAULT = -1
 # KIP-464: older brokers need a number of replicas.
 DEFAULTS_MIN_VERSION = 4
 REPLICAS_ON_OLD_BROKERS_MAX = 3
-# The topic may have been created, although the response does not say so.
+# Errors of CreateTopics after which the topic may exist nevertheless.
 _UNCERTAIN = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNKNOWN_SERVER_ERROR)
 
 
@@ -69,7 +69,7 @@ def topic_for_run(
             require_topic(client, options.topic)
         elif prepare_topic(client, options) and options.delete_topic_after:
             own.append(options.topic)
-        # The run neither creates nor deletes the topic.
+        # This function creates and deletes the topic, so the run itself must not.
         for_run = dataclasses.replace(options, create_topic=False, delete_topic_after=False)
         yield ChosenTopic(for_run, is_new=not exists, is_temporary=is_temporary)
         if options.delete_topic_after and not own:
@@ -110,7 +110,7 @@ def _create_temporary(client: Client, options: BenchOptions, own: list[str]) -> 
             own.clear()
         if error.code is not ErrorCode.TOPIC_AUTHORIZATION_FAILED or options.mode == "metadata":
             raise
-        # The permissions may name exactly `millstream-bench`.
+        # Try the name without the suffix: the user's ACLs may allow only that name.
         _create(client, options)
         own.append(options.topic)
         return options

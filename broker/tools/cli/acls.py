@@ -42,7 +42,7 @@ COLUMNS = {
     "name": "NAME",
 }
 
-# The numbers of an effect, a principal and a host to find. None finds any.
+# Part of an ACL filter: (permission type, principal, host). None matches any principal or host.
 Whom = tuple[int, str | None, str | None]
 _ANY_HOST: Sequence[str | None] = (None,)
 

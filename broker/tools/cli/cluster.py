@@ -281,7 +281,7 @@ def run(
 def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, str]:
     """The settings for all nodes, from the options and the environment.
 
-    Of the environment, only the set-up counts: other variables would describe a single node."""
+    Only the environment variables about the set-up are used: the others would describe a single node."""
     from millstream.broker.config.node_settings import SETUP_FILE, SETUP_KEYS
     from millstream.broker.config.sources import variable_of_key
 

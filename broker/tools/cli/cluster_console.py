@@ -161,7 +161,8 @@ class Console:
             other for other in self._cluster.node_ids if other != node_id and not self._cluster.is_serving(other)
         ]
         if 2 * len(missing) >= len(self._cluster.node_ids):
-            # Waiting here would also keep the other nodes from being started.
+            # The node cannot become ready without a majority. Do not wait for it: that would block the commands that
+            # start the other nodes.
             self._cluster.launch([node_id])
             others = " or ".join(map(str, missing))
             return f"node {node_id} waits for a majority of the nodes: also start node {others}"
@@ -210,7 +211,7 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
     finally:
         if status == 0:
             shutil.rmtree(directory, ignore_errors=True)
-        elif not any(directory.iterdir()):  # the settings were refused
+        elif not any(directory.iterdir()):  # no node was started, because the settings were invalid
             directory.rmdir()
         else:
             say(f"The logs and data of the nodes are kept in {directory}")
@@ -226,7 +227,7 @@ def _run(command: Sequence[str], cluster: LocalCluster, wake: int) -> int:
         **({"SCHEMA_REGISTRY_URL": cluster.schema_registry} if cluster.schema_registry else {}),
         "MILLSTREAM_CONTROL": (cluster.directory / CONTROL_DIRECTORY / "node-1").read_text(),
         "MILLSTREAM_CLUSTER": str(cluster.directory),
-        # At the end, so that the command finds `millstream`, but the same `python` as before.
+        # Append our directory to PATH, so that the command finds `millstream` but keeps its own `python`.
         "PATH": os.pathsep.join([os.environ.get("PATH", os.defpath), str(Path(sys.executable).parent)]),
     }
     console = Console(cluster, reads_terminal=False)
@@ -239,7 +240,7 @@ def _run(command: Sequence[str], cluster: LocalCluster, wake: int) -> int:
     try:
         while process.poll() is None:
             readable, _, _ = select.select(sources, [], [])
-            # Ctrl-C reaches the command directly.
+            # Forward only SIGTERM. The terminal sends Ctrl-C to the command itself.
             if wake in readable and signal.SIGTERM in os.read(wake, 1000):
                 process.terminate()
             if console.control in readable:

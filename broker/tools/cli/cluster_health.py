@@ -38,7 +38,7 @@ class Health:
     def as_json(self) -> dict[str, object]:
         """The health as a JSON object.
 
-        `findings` has everything. The lists are older, and name each partition under its worst problem."""
+        `findings` is complete. The other lists repeat some of them, and name each partition under its worst problem."""
         return {
             "healthy": not self.findings,
             "cluster_id": self.cluster_id,
@@ -152,7 +152,7 @@ def _quorum(client: Client, metadata: MetadataResponse) -> QuorumState | None:
     if metadata.controller_id < 0:
         return None
     if ApiKey.DESCRIBE_QUORUM not in client.any().api_versions:
-        # With ZooKeeper, another broker takes over, and nothing is known of ZooKeeper itself.
+        # A cluster with ZooKeeper: any broker can become the controller, and ZooKeeper's own state is unknown.
         brokers = frozenset(broker.node_id for broker in metadata.brokers)
         return QuorumState(metadata.controller_id, frozenset(), brokers)
     try:
@@ -162,5 +162,5 @@ def _quorum(client: Client, metadata: MetadataResponse) -> QuorumState | None:
     except KafkaError as error:
         if not error.code.retriable:
             raise
-        # The broker has waited for a controller in vain.
+        # A retriable error means that the broker found no active controller.
     return None

@@ -46,7 +46,7 @@ SUMMARIES: Mapping[str, str] = {
     "log": "Show the contents of the files in a data directory.",
 }
 
-# Where commands are, unless it is `app` in the module of the same name.
+# The module and attribute of each command that is not `app` in the module of the same name.
 _ELSEWHERE = {
     "serve": "cli.node_commands.serve",
     "health": "cli.node_commands.health",

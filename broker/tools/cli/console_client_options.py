@@ -11,7 +11,7 @@ import typer
 
 from millstream.broker.tools.cli.options import SCHEMA_REGISTRY_VARIABLE
 
-# kcat accepts values without a space, such as -c5 and -K:
+# With one of these mode flags, the command line is kcat's. Its options may then have their value attached, as in -c5.
 _KCAT_MODES = {"-C", "-P"}
 _KCAT_VALUES = ("-t", "-p", "-o", "-c", "-K", "-k", "-f", "-s", "-r", "-z", "-H", "-l", "-b", "-D")
 _FORMATTERS = ("--key-deserializer", "--value-deserializer", "--formatter")
@@ -38,14 +38,18 @@ _STARTS = {"earliest": "beginning", "latest": "end"}
 
 
 def consumer_options(arguments: Sequence[str]) -> list[str]:
-    """`-f TEMPLATE`, `-s avro`, `-o s@TIME` and `-K` of kcat, `--use-schema-registry` of rpk, and client settings."""
+    """Translate options of other consumers to those of `millstream consume`.
+
+    These are kcat's `-f TEMPLATE`, `-s avro`, `-o s@TIME` and `-K`, rpk's `--use-schema-registry`, and client
+    settings."""
     translated: list[str] = []
     rest = list(_with_spaces(arguments))
     has_format = bool({"-f", "-F", "--format", "-J", "--json"} & set(rest))
     while rest:
         argument = rest.pop(0)
         if argument == "-f" and rest and "%" in rest[0]:
-            argument = "--format"  # Ours means --follow. A topic has no percent sign.
+            # Our own -f means --follow. What follows it here is kcat's template: no topic name has a percent sign.
+            argument = "--format"
         elif argument == "-s" and rest:
             if rest.pop(0) not in _SCHEMA_TYPES:
                 raise typer.BadParameter("only avro is supported, with --schema-registry", param_hint="-s")
@@ -69,7 +73,7 @@ def consumer_options(arguments: Sequence[str]) -> list[str]:
 
 
 def producer_options(arguments: Sequence[str]) -> list[str]:
-    """The options of kcat, and the settings of a producer."""
+    """Translate kcat's options and producer settings to the options of `millstream produce`."""
     rest = list(_with_spaces(arguments))
     _refuse_template(rest)
     return _without_properties(rest, ("--producer-property", "--command-property"), _producer_setting)
@@ -118,7 +122,9 @@ def _with_spaces(arguments: Sequence[str]) -> Iterator[str]:
 def _without_properties(
     arguments: list[str], options: Sequence[str], translate: Callable[[str, str], list[str]]
 ) -> list[str]:
-    """Replace options with a NAME=VALUE. Those of `translate` raise KeyError for settings that have no effect here."""
+    """Replace each of `options` and its NAME=VALUE with the arguments that `translate` returns.
+
+    Tuning settings are dropped. `translate` raises KeyError for an unsupported setting, which becomes a usage error."""
     translated: list[str] = []
     rest = iter(arguments)
     for argument in rest:
@@ -141,7 +147,7 @@ def _without_properties(
 
 def _producer_setting(name: str, value: str) -> list[str]:
     if (name, value) == ("enable.idempotence", "true"):
-        return []  # always, with acks=all
+        return []  # nothing to add: with acks=all, our producer is always idempotent
     options: Mapping[str, list[str]] = {
         "acks": ["--acks", _ACKS.get(value, value)],
         "compression.type": ["--compression", value],
@@ -154,7 +160,7 @@ def _consumer_setting(name: str, value: str) -> list[str]:
     if name == "auto.offset.reset":
         return ["--from", _STARTS[value]]
     if (name, value) == ("enable.auto.commit", "true"):
-        return []  # always, with a group
+        return []  # nothing to add: with a group, our consumer always commits
     options: Mapping[str, list[str]] = {
         "group.id": ["--group", value],
         "isolation.level": ["--isolation-level", value],

@@ -160,7 +160,7 @@ def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -
         # it flushes stdout at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     except Unreachable:
-        member = None  # a commit would fail after the same time-out
+        member = None  # skip the commit: it would only time out as well
         raise
     except KeyboardInterrupt:
         # The response to the interrupted request may still arrive. A new connection keeps it from being taken for the

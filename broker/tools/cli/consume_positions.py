@@ -24,7 +24,8 @@ def begin(
     client: Client, partitions: list[TopicPartition], start: str, *, follow: bool, read_committed: bool
 ) -> Progress:
     """From the `--from` value `start` to the present end, or without an end if `follow` is set."""
-    # The ends come first. Otherwise, records that arrive in between would be printed in addition to the last N.
+    # Get the end offsets before the start offsets. Otherwise, records that arrive in between would be printed in
+    # addition to the last N.
     ends = None if follow else _present_ends(client, partitions, read_committed=read_committed)
     positions = start_positions(client, partitions, start, read_committed=read_committed, ends=ends)
     return Progress(positions, ends or {}, read_committed=read_committed)
@@ -36,7 +37,7 @@ def start_positions(
     """The start offset in each partition for a `--from` value, limited to the offsets that exist.
 
     The last N records are those before `ends`, or before the present ends."""
-    start = start.removesuffix(":end") or BEGINNING  # rpk names the end, too
+    start = start.removesuffix(":end") or BEGINNING  # rpk's form START:end; we stop at the end anyway
     if start in (BEGINNING, "earliest", "start"):
         return first_offsets(client, partitions)
     if start in (END, "latest"):
@@ -89,7 +90,7 @@ def _present_ends(client: Client, partitions: list[TopicPartition], *, read_comm
     ends = end_offsets(client, partitions)
     if not read_committed:
         return ends
-    # Requested second, so that records written in between are not taken for hidden ones.
+    # Get the last stable offsets after the end offsets, so that records written in between do not look hidden.
     stable = end_offsets(client, partitions, read_committed=True)
     hidden = [one for one in partitions if stable[one] < ends[one]]
     if hidden:

@@ -12,7 +12,8 @@ from millstream.broker.client.groups import list_groups
 
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All consumer groups.")]
 
-# Before Kafka 4.0, brokers do not name the type. Kafka Connect's groups are classic ones with another protocol.
+# The types and protocols of consumer groups. Before Kafka 4.0, the type is empty. The protocol excludes Kafka Connect's
+# groups, which are classic, too.
 _TYPES = ("", "classic", "consumer")
 _PROTOCOLS = ("", "consumer")
 

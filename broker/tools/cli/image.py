@@ -32,7 +32,8 @@ def main(arguments: Sequence[str]) -> int:
     for variable in os.environ.keys() - without_own_variables(os.environ).keys():
         del os.environ[variable]
     os.environ[IMAGE_VARIABLE] = "true"
-    # Not through environment variables, in which backslashes have a meaning. Nobody sees these arguments in `ps`.
+    # Pass the settings as arguments, because backslashes in environment variables are escapes. This is a call within
+    # the process, so `ps` does not show them.
     return run(["serve", *(f"--set={key}={value}" for key, value in settings.items()), *arguments])
 
 
@@ -47,7 +48,7 @@ def image_settings(options: ServeOptions, environ: Mapping[str, str]) -> dict[st
     texts = [f"{key}={value}" for key, value in image.settings.items()]
     config = load_config(config_file=options.config, environ=remaining, settings=[*texts, *options.settings])
     _prepare_cluster(options.data or config.data_directory, cluster_id_of(environ), image.scram_users)
-    # Everybody who reaches the Kafka port of such a node may already read and write everything.
+    # Without logins, an open console adds no rights: any client can already read and write everything.
     is_open = not clients_need_login(config.authorizer_class_name, config.listeners)
     is_public = any(listener.is_wildcard for listener in config.listeners)
     if is_open and is_public and not {ADMIN_HOST, REMOTE_CONSOLE} & configured.keys():
@@ -63,7 +64,7 @@ def _prepare_cluster(directory: str, cluster_id: str, passwords: Mapping[str, st
     from millstream.wal import OsFilesystem
 
     if was_used(directory):
-        return  # If the cluster exists, its users may have changed.
+        return  # the cluster exists already: keep its id and its current users
     if cluster_id:
         write_first_cluster_id(OsFilesystem(), directory, cluster_id)
     if passwords:

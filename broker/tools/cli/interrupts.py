@@ -44,7 +44,7 @@ class Interrupts:
 def ended_like_ctrl_c() -> Iterator[None]:
     """Raise KeyboardInterrupt for SIGTERM, as from `timeout` and service managers, and when the terminal is closed."""
     numbers = [signal.SIGTERM, signal.SIGHUP] if threading.current_thread() is threading.main_thread() else []
-    # With nohup, SIGHUP is ignored.
+    # Handle only signals that have their default action, so that SIGHUP stays ignored under nohup.
     former = {each: signal.getsignal(each) for each in numbers if signal.getsignal(each) is signal.SIG_DFL}
     for number in former:
         signal.signal(number, signal.default_int_handler)

@@ -38,16 +38,17 @@ from millstream.broker.tools.cli.kafka_cli_options import ACTIONS, TRANSLATIONS,
 from millstream.broker.tools.cli.kafka_cli_rewrites import names_quota_entity
 
 _EXAMPLE = re.compile(r"Examples?:\n *(.+)")
-# Shell aliases, wrapper scripts and container images have these, and a later value overrides them.
+# Options that may be given twice; the last value wins. Shell aliases, wrapper scripts and container images often set
+# them already.
 OVERRIDABLE = {"--bootstrap-server", "--command-config", "--timeout", "--config", "--data", "--port", "--log-level"}
 
 
-# Newer versions of typer have their own copy of click, and export only this subclass.
+# Click's UsageError. Newer versions of typer have their own copy of click, and export only its subclass BadParameter.
 UsageError: Any = typer.BadParameter.__mro__[1]
 
 
 class KafkaCommand(HelpCommand):
-    """A command that also accepts the options of Kafka's tool, and refuses contradictions as that does."""
+    """A command that also accepts the options of Kafka's tool, and refuses an option with two different values."""
 
     def parse_args(self, ctx: typer.Context, args: list[str]) -> list[str]:  # type: ignore[override]
         arguments = translate_options(_name(ctx), args)
@@ -56,7 +57,8 @@ class KafkaCommand(HelpCommand):
             return super().parse_args(ctx, arguments)
         except UsageError as error:
             if not isinstance(getattr(error, "param", None), TyperOption) and (example := first_example(self.help)):
-                if getattr(error, "possibilities", None):  # Typer would print similar options after the example.
+                # Put typer's suggestions of similar options into the message now, or they would follow the example.
+                if getattr(error, "possibilities", None):
                     error.message, error.possibilities = error.format_message(), None
                 error.message = f"{error.message or ''}\nExample: {example}".lstrip()
             raise

@@ -110,7 +110,8 @@ _GROUP = Translation(options={"--group": ()})
 _PLAN = Translation(options={"--reassignment-json-file": ()})
 _BROKERS = {"--broker-list": ("--bootstrap-server",)}
 _ACLS = Translation(
-    # Since Kafka 2.8, idempotent producers need no permission of their own. Ours delete without a question.
+    # Both flags are ignored. Since Kafka 2.8, idempotent producers need no permission of their own, and `acls delete`
+    # asks for no confirmation.
     flags={"--idempotent": (), "--force": ()},
     options={
         "--allow-principal": ("--allow",),

@@ -77,7 +77,7 @@ def quota_entities(arguments: Sequence[str], *, is_filter: bool = False) -> list
             param_hint="--entity-type",
         )
     if is_filter or not names:
-        del types[len(names) :]  # the quotas for all names are listed
+        del types[len(names) :]  # a type without a name matches all names, so it needs no option
     if len(types) != len(names):
         raise typer.BadParameter("each --entity-type needs one --entity-name or --entity-default")
     for entity_type, name in zip(types, names, strict=True):
@@ -151,7 +151,7 @@ def election(arguments: Sequence[str]) -> list[str]:
 def feature_levels(arguments: Sequence[str]) -> list[str]:
     """The options of kafka-features, which changes the levels unless it is called with --dry-run."""
     rest = list(arguments)
-    # `disable` has no levels.
+    # `kafka-features disable` names features without a level, which means level 0.
     levels = [level if "=" in level else f"{level}=0" for level in _take(rest, "--feature")]
     for release in _take(rest, "--metadata"):
         levels.append(f"metadata.version={_metadata_version(release)}")
@@ -162,7 +162,7 @@ def feature_levels(arguments: Sequence[str]) -> list[str]:
             # New clusters have share.version=2, which this command must not lower.
             share_version = 2 if metadata_version >= RELEASES["4.3"] else 1
             levels += [f"share.version={share_version}", "streams.version=1"]
-    # The last of --execute and --dry-run counts.
+    # --execute comes first, so that a --dry-run of the user overrides it.
     return ["--execute", *levels, *rest] if levels else rest
 
 

@@ -65,7 +65,7 @@ class LineImport:
             raise
 
     def _refused(self, error: RecordsRefused) -> ClientError:
-        """The error for the user. All other lines up to the current one are written."""
+        """Returns the error that names the refused lines. All other lines up to the current one were written."""
         (first, reason), *others = error.reasons.items()
         more = ""
         if others:

@@ -47,13 +47,13 @@ PLAN_FILE = "cluster.json"
 # What a node writes to its parent, once: that it is ready, or that it refuses the start, and then why.
 READY, REFUSED = b"R", b"E"
 REPORT_BYTES_MAX = 4096
-# Exists in clusters that were started with `--secure`.
+# The directory with the certificates and passwords of a cluster that was started with `--secure`.
 SECURITY_DIRECTORY = "security"
 # Upper limit of the file descriptors that a forked node closes.
 OPEN_FILES_MAX = 4096
 # From Linux's <sys/prctl.h>.
 PR_SET_PDEATHSIG = 1
-# Runs a node of macOS with the code of its parent, wherever that was imported from.
+# The Python program that runs a node on macOS. It imports Millstream from the same place as its parent.
 _PROGRAM = (
     "import sys; sys.path.append({!r}); from millstream.broker.tools.cli.local_cluster import {function}; {function}()"
 )
@@ -96,7 +96,7 @@ class LocalCluster:
         self._interrupts = [] if interrupt is None else [interrupt]
         self._settings = dict(settings)
         if settings.get(SETUP_FILE):
-            # So that node.properties works in any directory.
+            # Use an absolute path, so that node.properties works from any working directory.
             self._settings[SETUP_FILE] = os.path.abspath(settings[SETUP_FILE])
         self._running: dict[int, _Process] = {}
         self._paused: set[int] = set()
@@ -305,7 +305,7 @@ class _Process:
             _run(properties, config, log_path, ready_writer, parent_reader)
         os.close(ready_writer)
         os.close(parent_reader)
-        # Has READY or REFUSED, or ends with the process.
+        # The pipe on which the node reports READY or REFUSED. It reaches its end if the process exits first.
         self.reports = ready_reader
         self._status: int | None = None
 

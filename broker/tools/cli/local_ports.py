@@ -34,10 +34,10 @@ class ReservedPorts:
         self._sockets: dict[int, socket.socket] = {}
 
     def reserve(self, port: int, advice: str) -> int:
-        """0 means any free port. Raises ClientError, which ends with `advice`, if the port is in use.
+        """Bind `port`, or any free port for 0, and return it.
 
-        A node can still listen on the port, because both sockets have SO_REUSEADDR. Linux allows that as long as only
-        one of them listens."""
+        Raises ClientError, which ends with `advice`, if the port is in use. A node can still listen on a reserved port,
+        because both sockets have SO_REUSEADDR. Linux allows that as long as only one of them listens."""
         if port in self._sockets:
             raise ClientError(f"this cluster would use port {port} twice; {advice}")
         reserved = socket.socket()
@@ -50,13 +50,13 @@ class ReservedPorts:
         return self._keep(reserved)
 
     def reserve_if_free(self, port: int) -> int:
-        """`port`, or any free one if another program uses it, or another cluster has reserved it."""
+        """Reserve and return `port`, or any free port if another program or cluster has that one."""
         reserved = socket.socket()
         try:
             reserved.bind(("127.0.0.1", port))
         except OSError:
             reserved.bind(("127.0.0.1", 0))
-        # Not before, because two clusters could then reserve the same port. From now on, a node can listen on it.
+        # SO_REUSEADDR lets a node listen on the port. Set it after `bind`, or two clusters could reserve the same port.
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         return self._keep(reserved)
 
@@ -133,7 +133,9 @@ class HttpPorts:
 
 
 def usual_registry_ports(first: int, node_count: int) -> list[int]:
-    """The node that would get the port of Kafka Connect gets the one after those of the others."""
+    """The schema registry port of each node, counting from `first`.
+
+    Kafka Connect's port is left free: the node that would get it takes the port after the last one."""
     return [first + node_count if port == CONNECT_PORT else port for port in range(first, first + node_count)]
 
 

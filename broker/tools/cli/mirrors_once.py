@@ -57,7 +57,7 @@ def copy_once(client: Client, name: str, created: Outcome) -> None:
 
 
 def _wait_for_ends(client: Client, name: str) -> Offsets:
-    """The ends of the source, as soon as all are known."""
+    """Wait until the end offsets of all source partitions are known, and return them."""
     began_s = time.monotonic()
     while True:
         ends = {one: end for one, (_, end) in _progress(client, name).items()}

@@ -101,7 +101,7 @@ def _promote(client: Client, command: ChangeTopics, *, wait_s: float) -> Outcome
 
 
 def compare_with_source(client: Client, command: ChangeTopics) -> Outcome:
-    """What the source has got after the promotion. If that is not known, a message says why."""
+    """Ask which records the source cluster received after the promotion. If that fails, the outcome says why."""
     try:
         return send_command(client, command, Outcome)
     except (ClientError, KafkaError) as error:
@@ -152,7 +152,7 @@ def copy_late(client: Client, name: Name, topics: Topics = ".*") -> None:
     say(f"Appended {counted(appended, 'record')}.")
     for message in [*sorted(messages), *outcome.refusals]:
         say(message)
-    # If this fails, so does the command: nobody knows whether records are left.
+    # Check whether the source has records left. An error here fails the command, because the answer is unknown.
     left = send_command(client, ChangeTopics(name, "compare", topics), Outcome)
     for message in [*left.messages, *left.refusals]:
         say(message)

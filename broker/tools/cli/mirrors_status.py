@@ -117,7 +117,8 @@ def status(client: Client, name: Name, topics: Topics = ".*", as_json: Json = Fa
 def _add_late_records(client: Client, found: MirrorStatus, topics: str) -> list[str]:
     """Check now for records that the source got after the promotion, and add them to `found`.
 
-    The last refresh can be a minute old, and people delete the source next. Returns what could not be checked."""
+    The status can be a minute old, and the user may be about to delete the source cluster. Returns messages about what
+    could not be checked."""
     if not any(topic.state == STOPPED for topic in found.topics):
         return []
     outcome = compare_with_source(client, ChangeTopics(found.name, "compare-briefly", topics))

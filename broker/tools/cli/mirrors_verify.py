@@ -124,7 +124,7 @@ def _compare(
 
 
 def _originals(status: MirrorStatus, settings: MirrorSettings, source: Client, target: Client) -> list[str]:
-    """The topics of the source that must be mirrored: not those that came from the other side."""
+    """The source's topics that this mirror should copy. Topics that a mirror would copy back are left out."""
     copies, target_id = mirrored_topics(source) or {}, target.metadata([]).cluster_id
     if settings.mirror_direction == "out":
         left_out = set(copies)

@@ -18,13 +18,13 @@ from millstream.protocol.primitives import STRING_SIZE_MAX
 
 DELIMITERS = (",", ";", "\t")
 HEADING = ["topic", "partition", "offset"]
-# The limit of a line, because a longer name cannot be sent.
+# The maximum length of a line. The protocol cannot carry a longer name.
 LINE_BYTES_MAX = STRING_SIZE_MAX
 
 _LINE_BREAK = re.compile(r"\r\n|\r|\n")
 _NUMBER = re.compile(r"\d{1,19}")
 
-# By group. None has the offsets for all groups that are not named.
+# Offsets by group. The key None has the offsets for all groups that the file does not name.
 GroupOffsets = dict[str | None, dict[TopicPartition, int]]
 
 
@@ -71,7 +71,8 @@ def read_group_offsets(path: str) -> GroupOffsets:
 
 def _delimiter(lines: Sequence[str]) -> str:
     """Detect the delimiter of a CSV file. In many countries, spreadsheets write semicolons into CSV files."""
-    first = [line for line in lines if line.strip("".join(DELIMITERS) + " ")][:2]  # one may be the heading
+    # Try the first two lines that have content, because the first may be a heading.
+    first = [line for line in lines if line.strip("".join(DELIMITERS) + " ")][:2]
     return next((each for each in DELIMITERS if any(_is_offset(_fields(line, each)) for line in first)), ",")
 
 

@@ -177,9 +177,9 @@ def connected(
 
 @contextmanager
 def needing(client: Client, operation: str, topic: str, options: Sequence[str]) -> Iterator[None]:
-    """If the user lacks this permission, and the broker does not say which, the error names it.
+    """Turn a bare authorization error in the `with` block into one that names the missing permission.
 
-    `options` of `millstream acls create` grant it."""
+    The message suggests `millstream acls create` with `options` to grant it."""
     try:
         with suggesting(client, [topic]):
             yield
@@ -194,7 +194,7 @@ def needing(client: Client, operation: str, topic: str, options: Sequence[str]) 
 
 @contextmanager
 def suggesting(client: Client, topics: Sequence[str]) -> Iterator[None]:
-    """If one of the topics does not exist, the error names a similar one."""
+    """If the `with` block fails because one of `topics` does not exist, suggest a similar name in the error."""
     try:
         yield
     except UnknownTopic as error:
@@ -214,7 +214,9 @@ def did_you_mean(name: str, known: Iterable[str]) -> str:
 
 
 def confirm(words: str, *, otherwise: str) -> None:
-    """Wait until the user types `words`. Raises ClientError for anything else; `otherwise` says what follows."""
+    """Ask the user to confirm by typing `words`.
+
+    Raises ClientError for any other input, with the message "not confirmed, so `otherwise`"."""
     say(f"To continue, type: {words}")
     if sys.stdin.readline().strip() != words:
         raise ClientError(f"not confirmed, so {otherwise}. To skip the question, for example in a script, add --yes")

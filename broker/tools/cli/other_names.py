@@ -1,8 +1,7 @@
-"""Commands as people type them who know another tool: kcat, rpk, or Kafka's scripts.
+"""Translates the commands of other tools to ours: kcat, rpk, and Kafka's scripts.
 
-kcat has options instead of commands (`-C -t orders`). rpk and others use the singular (`topic list`). Commands that
-work in another way are refused with ours.
-"""
+kcat has options instead of commands (`-C -t orders`). rpk and others use the singular (`topic list`). A command without
+a direct equivalent is refused, and the error names the one to use instead."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from millstream.broker.config import ConfigError
 from millstream.broker.tools.cli.console_client_options import REGISTRY_NEEDED, names_registry
 
-# The first words of a command, and ours.
+# The first words of another tool's command -> our equivalent command.
 _SAME: Mapping[tuple[str, ...], Sequence[str]] = {
     ("topics", "consume"): ["consume"],
     ("topics", "produce"): ["produce"],
@@ -69,7 +68,7 @@ _RPK_BROKERS = re.compile(r"^--brokers(?==|$)")
 
 
 def known_command(arguments: Sequence[str]) -> list[str]:
-    """The arguments of our command. Raises ConfigError if there is another way to do it."""
+    """Translate another tool's command to ours. Raises ConfigError with an alternative if it has no equivalent."""
     rest = list(arguments)
     brokers: list[str] = []
     while rest[:1] and rest[0] in _BROKERS and len(rest) > 1:

@@ -43,7 +43,7 @@ def show_json(value: Any) -> None:
 
 
 def show_result(value: Any, message: str, *, as_json: bool) -> None:
-    """Print what a command has done: as a JSON document, or as a message on stderr. It may be empty."""
+    """Print the result of a command: `value` as JSON, or else `message` on stderr unless it is empty."""
     if as_json:
         show_json(value)
     elif message:

@@ -39,17 +39,20 @@ logger = logging.getLogger(__name__)
 
 TIMEOUT_S = 30.0
 POLL_S = 0.5
-# Other machines of the cluster may move the same partitions at the same time, so a plan may have to be made again.
+# How often the moves are planned at most. A plan can become outdated, because other machines of the cluster may move
+# the same partitions.
 PLANS_MAX = 20
-# Smaller partitions move first, and without a throttle: they are where they belong after a moment.
+# Partitions up to this size move first and without a throttle, because that takes only a moment.
 SMALL_BYTES = 10_000_000
 # The limit of moves for each node, in bytes per second. Clients need the disk and the processor at the same time.
 THROTTLE = 50_000_000
-# The journal of a process has the records that it has received, too. A checkpoint comes before it is larger than this.
+# The most disk space that moved records take in the journal of a process, in addition to the segments. A checkpoint
+# trims the journal before it grows larger.
 JOURNAL_BYTES_MAX = 256 * 1024 * 1024
-# The files of an empty partition.
+# The disk space that the files of an empty partition take.
 EMPTY_BYTES = 32 * 1024
-# Former replicas are removed after `file.delete.delay.ms`, and journals shrink at their next checkpoint.
+# How long to wait for free disk space. Former replicas are removed after `file.delete.delay.ms`, and journals shrink at
+# their next checkpoint.
 SPACE_WAIT_S = 150.0
 
 
@@ -139,7 +142,7 @@ class SharedDisk:
         self._space = space
 
     def fitting(self, moves: Sequence[Move], sizes: Mapping[TopicPartition, int]) -> list[Move]:
-        """The moves that can run together now. Large ones come first: they need more room than may be left later."""
+        """The moves that fit on the disk together. Large ones come first, because less space may be left later."""
         space = self._space()
         left_bytes = space.usable_bytes - nearly_full_bytes(space.total_bytes)
         journals = dict.fromkeys(self.nodes, JOURNAL_BYTES_MAX)
@@ -183,7 +186,8 @@ def _move_in_rounds(client: Client, moves: Sequence[Move], disk: SharedDisk) -> 
                 time.sleep(POLL_S)
             _make(client, chosen, disk, throttle=throttle)
             moved = {(move.topic, move.partition) for move in chosen}
-            # An operator may have moved or deleted the others meanwhile. The next plan deals with them.
+            # Drop the waiting moves whose partition an operator has moved or deleted meanwhile. The next plan covers
+            # them.
             present = new_plan(client).before
             waiting[:] = [
                 move

@@ -151,7 +151,7 @@ def produce(
 
     These options of kafka-console-producer work too: --topic, --property parse.key=true, --property key.separator=:
     """
-    # Arguments that are not UTF-8 have surrogates.
+    # Python decodes arguments that are not UTF-8 to surrogates. Restore their original bytes.
     headers = [
         (name, value.encode("utf-8", "surrogateescape")) for name, value in parse_pairs(header or [], option="--header")
     ]
@@ -205,10 +205,10 @@ def _encoders(client: Client, topic: str, schemas: Schemas) -> Encoders:
 
 
 def _line_bytes_max(client: Client, topic: str, compression: Codec) -> int:
-    """A longer line cannot be a record that the topic accepts."""
+    """The length above which a line cannot fit into the topic's max.message.bytes."""
     try:
         (setting,) = describe_configs(client, ResourceType.TOPIC, topic, keys=["max.message.bytes"])
         record_bytes_max = int(setting.value or MESSAGE_BYTES_DEFAULT)
-    except (KafkaError, ClientError, ValueError):  # for example without the permission
+    except (KafkaError, ClientError, ValueError):  # for example, the user may not read the topic's settings
         record_bytes_max = MESSAGE_BYTES_DEFAULT
     return record_bytes_max * (LINE_FACTOR if compression is Codec.NONE else COMPRESSED_LINE_FACTOR)

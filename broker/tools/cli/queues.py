@@ -47,7 +47,7 @@ def resume(client: Client, group: Group, as_json: Json = False) -> None:
 
 
 def sentences(topic: str, index: int, offset: ShareOffset) -> list[str]:
-    """What else to know about the records that a share group has not finished in a partition."""
+    """Remarks for the user about a share group's unfinished records in a partition, such as delayed ones."""
     found = []
     if offset.next_due_ms is not None:
         next_due = datetime.fromtimestamp(offset.next_due_ms / 1000, UTC).isoformat(" ", "seconds")

@@ -126,7 +126,7 @@ def add(
             listeners=listeners,
         )
         response = client.send_to_any(request, AddRaftVoterResponse)
-        # A repeated request finds that the first one was successful.
+        # DUPLICATE_VOTER counts as success: a retried request gets it if the first attempt worked.
         if response.error_code != ErrorCode.DUPLICATE_VOTER:
             check(response.error_code, response.error_message, about=f"node {node}")
     say(f"Node {node} is a voter.")
@@ -158,13 +158,14 @@ def remove(
     _require_majority_without(quorum, node)
     request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=found.replica_directory_id)
     response = client.send_to_any(request, RemoveRaftVoterResponse)
-    # The active controller steps down when it loses its vote. Its answer is then lost, and the request is repeated.
+    # Ignore an error if the node is no longer a voter. An active controller that removes itself steps down, so its
+    # answer is lost and the retry fails.
     quorum = client.retry(lambda: describe_quorum(client))
     if _find(quorum.state.current_voters, node) is not None:
         check(response.error_code, response.error_message, about=f"node {node}")
     machine_count = len(client.retry(lambda: client.metadata([])).brokers)
     say(f"Node {node} is no longer a voter.")
-    # After an election, the new active controller has not heard from the others yet.
+    # Assume that all voters are available: right after an election, the active controller has no news of them yet.
     voters = frozenset(voter.replica_id for voter in quorum.state.current_voters)
     left = QuorumState(quorum.state.leader_id, voters, available=voters)
     for finding in controller_findings(left, machine_count=machine_count):

@@ -44,7 +44,7 @@ def read_replicas(path: str) -> dict[tuple[str, int], list[int]]:
 
 
 def read_directories(path: str) -> dict[int, set[str]]:
-    """The data directories that the file expects on each node. Kafka's tool names them for the way back."""
+    """The data directories that the file expects on each node. Kafka's tool names them in its rollback plans."""
     directories: dict[int, set[str]] = {}
     for one in _read(path, "partitions", {"replicas": list}):
         for node_id, directory in zip(one["replicas"], _directories(one) or (), strict=False):

@@ -102,7 +102,7 @@ def empty(
 
 
 def _delete(client: Client, offsets: Mapping[TopicPartition, int], *, dry_run: bool, yes: bool, as_json: bool) -> None:
-    """Delete the records before these offsets, as far as they existed when they were shown."""
+    """Show which records are before these offsets, and delete them. Records that arrive meanwhile stay."""
     first, end = first_offsets(client, offsets), end_offsets(client, offsets)
     planned = {one: end[one] if offset == END else offset for one, offset in offsets.items()}
     if beyond := [one for one, offset in planned.items() if offset > end[one]]:
@@ -145,9 +145,10 @@ def _delete(client: Client, offsets: Mapping[TopicPartition, int], *, dry_run: b
 
 
 def _refusals(client: Client, topics: list[str]) -> list[KafkaError]:
-    """The errors with which the broker would refuse these topics, after it has deleted the records of the others.
+    """Predict the errors of topics whose records the broker would refuse to delete.
 
-    If the user may not read the settings of a topic, the broker decides."""
+    Without this check, the broker would still delete the records of the other topics. A topic whose settings the user
+    may not read is left to the broker."""
     if not topics:
         return []
     internal = {found.name for found in client.topics(topics) if found.is_internal}

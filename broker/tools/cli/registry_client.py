@@ -10,7 +10,7 @@ from millstream.broker.client.registry import RegistryClient
 
 
 def registry_of(client: Client, url: str) -> RegistryClient:
-    """The registry of a cluster. It can have a certificate of the same authority."""
+    """A client for the schema registry at `url`, with the timeout and TLS settings of the Kafka `client`."""
     try:
         return RegistryClient(url, timeout_s=client.timeout_ms / 1000, tls=client.tls)
     except ClientError as error:

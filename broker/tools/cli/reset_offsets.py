@@ -114,9 +114,9 @@ def reset_offsets(
 
 
 def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool) -> None:
-    """Check the options that choose topics.
+    """Check --topic and --all-topics.
 
-    Stored offsets have topics of their own. Otherwise, the user has to name them."""
+    With --from-file or --from-group, the offsets name the topics, so both are refused. Otherwise one is required."""
     if target.file is None and target.group is None:
         if bool(topics) == all_topics:
             raise typer.BadParameter("give either --topic or --all-topics")
@@ -127,7 +127,7 @@ def _check_topics(target: Target, topics: list[str] | None, *, all_topics: bool)
 
 
 def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOffsets | None:
-    """The offsets in the file or group of the target. None if it has a rule instead."""
+    """The offsets that --from-file or --from-group names. None for a rule such as --to-earliest."""
     if target.file is not None:
         return read_group_offsets(target.file)
     if target.group is None:
@@ -141,9 +141,7 @@ def _stored_offsets(client: Client, target: Target, *, execute: bool) -> GroupOf
 
 
 def _report_missing_groups(stored: Iterable[str | None], chosen: Sequence[str]) -> None:
-    """Report the groups of a file that are left out.
-
-    A new cluster, for example, does not have the groups of a file yet."""
+    """Report the groups in the offsets file that --all-groups skips, because the cluster does not have them."""
     known = {name for group in chosen for name in (group, plain_text(group))}
     missing = [group for group in stored if group is not None and group not in known]
     if missing:
@@ -186,7 +184,7 @@ def _commit(client: Client, resets: Sequence[Reset]) -> None:
 
 
 def _show(resets: Sequence[Reset], *, is_one: bool, export: bool, executed: bool, as_json: bool) -> None:
-    """Print the new offsets. With `is_one`, the group is not named: the user has done that."""
+    """Print the new offsets. `is_one`: the user has named a single group, so the table and the CSV omit it."""
     if export:
         show(*(line_of(None if is_one else each.group, *one) for each in resets for one in each.after.items()))
     elif as_json:

@@ -103,7 +103,7 @@ def target_options(
         typer.Option("--from-group", metavar="GROUP", help="Move to the committed offsets of this consumer group."),
     ] = None,
 ) -> Target:
-    """The options of which one is needed."""
+    """Declares the options that choose the new offsets. Exactly one of them must be given."""
     given = {
         "--to-earliest": to_earliest,
         "--to-latest": to_latest,

@@ -181,7 +181,7 @@ def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> No
         applied = [config.setup_file, config.create_topics and "KAFKA_CREATE_TOPICS"]
         show(f"  applied     {', '.join(filter(None, applied))}")
     sys.stdout.flush()
-    # The Docker image sets it to the words that tools for Kafka wait for.
+    # The Docker image sets this variable to the log line by which tools recognise that a Kafka broker is ready.
     message = os.environ.get("MILLSTREAM_READY_MESSAGE")
     if message:
         print(message, flush=True)

@@ -22,7 +22,7 @@ Matching = Annotated[
 
 # Matches a topic name that is no pattern. `offsets` accepts partitions after the name.
 _NAME = re.compile(r"[a-zA-Z0-9._-]*(:[0-9,]*)?")
-# Kafka's tools accept lists such as `orders, payments`. The comma of a repetition such as {1,3} is none of these.
+# Matches the commas in a list such as `orders, payments`, which Kafka's tools accept, but not the comma in {1,3}.
 _LIST_COMMA = re.compile(r",(?![0-9]*\})")
 
 
@@ -54,7 +54,7 @@ def _replaced(arguments: Sequence[str], *, is_filter: bool) -> list[str]:
 
 
 def _pattern_of(value: str) -> str:
-    """In a list of names, too, a dot is only a dot."""
+    """Turn a list of names and patterns into one regular expression. Dots in plain names are escaped."""
     items = _LIST_COMMA.split(value.replace(" ", "").strip("\"'"))
     return "|".join(item.replace(".", r"\.") if _NAME.fullmatch(item) else item for item in items)
 

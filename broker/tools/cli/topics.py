@@ -217,7 +217,7 @@ def _add_first_offsets(client: Client, topic: str, rows: list[dict[str, object]]
     try:
         earliest, earliest_local = [list_offsets(client, partitions, time) for time in (EARLIEST, EARLIEST_LOCAL)]
     except KafkaError:
-        return  # the rest of the description helps to find out why
+        return  # describe the topic without these offsets
     for key, row in partitions.items():
         row["earliest"], row["earliest_local"] = earliest[key].offset, earliest_local[key].offset
 

@@ -63,7 +63,7 @@ def connect_to_parent(on_message: Callable[[Mapping[str, Any]], None]) -> tuple[
     would keep the ports and the data directory that the next start needs."""
     channel = Channel(socket.socket(fileno=int(sys.argv[-1])))
     if sys.platform == "linux":
-        # Also if this process is paused, or hangs.
+        # Let the kernel kill this process when the parent ends. That works even if this process is paused or hangs.
         ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     first = channel.receive()
     if first is None:

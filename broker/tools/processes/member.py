@@ -41,16 +41,17 @@ class Member:
         return str(self.plan)
 
     def stop(self) -> None:
-        """Stop it in order. It does not start again by itself. A second call has no effect."""
+        """Shut the node down cleanly (SIGTERM), without a restart. A second call has no effect."""
         self.start_at_s = None
         if self.child is not None and not self._is_asked_to_stop:
             self._is_asked_to_stop = True
             self.child.send(signal.SIGTERM)
 
     def load(self, module: str, now_s: float) -> Child | None:
-        """Start the process. Its node waits for its settings.
+        """Start the process, which then waits for its settings.
 
-        None if the system has no memory for it, or the program is being replaced: it starts after a pause."""
+        Returns None and schedules a retry if that fails, for example without memory or while the program is being
+        replaced."""
         self.start_at_s = None
         self.has_settings = self.has_joined = self.waits_for_others = self._is_asked_to_stop = False
         self.is_checked = self.waits_for_checks = False
@@ -62,7 +63,7 @@ class Member:
         return self.child
 
     def failed(self, now_s: float) -> None:
-        """Start it again after a pause."""
+        """Schedule a restart of the process, after a pause that grows with each failure."""
         if self.started is not None and now_s - self.served_from_s > STABLE_S:
             self.pause_s = 0.0
             self.refusals = 0

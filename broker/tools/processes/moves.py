@@ -2,7 +2,7 @@
 
     <data>/processes/spread-over        over how many processes the partitions are spread, as text
 
-1. While all processes serve clients, a program moves the partitions (`broker.cli.process_moves`).
+1. While all processes serve clients, a program moves the partitions (`broker.tools.cli.process_moves`).
 2. The processes that are no longer wanted stop. Now they cannot get new partitions. One whose directory still has files
    of partitions goes on running: the program may not see all topics, and an operator may need what was set aside.
 3. The program removes them from the cluster, if they have none. Otherwise they start again, and the first step follows.
@@ -120,7 +120,9 @@ class Moves:
         return self._removes and member.plan.is_leaving
 
     def stop(self) -> None:
-        """The next start of the service continues. Partitions that are moving go on when their nodes run again."""
+        """Kill the program that moves partitions. The next start of the service continues its work.
+
+        Moves that have begun go on when their nodes run again."""
         if self._child is not None:
             self._child.send(signal.SIGKILL)
 
@@ -130,13 +132,13 @@ class Moves:
         self._is_recorded = True
         remove_remains(self._directory)
         if self._count > 1:
-            # Without the record, the next start only checks all partitions again.
+            # A failed write is harmless: the next start then checks all partitions again.
             with suppress(OSError), open(self._path, "w", encoding="ascii") as file:
                 file.write(f"{self._count}\n")
 
 
 def remove_remains(directory: str) -> None:
-    """Remove what processes that have left did not take with them, and `directory` itself if nothing else is in it."""
+    """Remove the leftover files of processes that have left the cluster, and `directory` itself if it is then empty."""
     with suppress(OSError):
         for name in os.listdir(directory):
             if name.endswith(REMOVED_SUFFIX):
@@ -147,7 +149,7 @@ def remove_remains(directory: str) -> None:
 
 
 def has_partitions(member: Member) -> bool:
-    """Whether its directory has files of partitions that were not deleted. Logs the first one.
+    """Whether the member's directory has files of partitions that were not deleted. Logs the first one.
 
     True if the directory exists, but cannot be read now."""
     # Imported late: a supervisor rarely needs it.
@@ -174,8 +176,9 @@ def has_partitions(member: Member) -> bool:
 
 
 def _remove_directory(member: Member) -> None:
-    """The node has left the cluster. The directory is renamed first, so that no later start takes a part of it for a
-    node."""
+    """Remove the data directory of a node that has left the cluster, unless it still has partitions.
+
+    It is renamed first, so that a later start does not take a half-removed directory for a node."""
     if has_partitions(member):
         return
     directory = member.plan.directory

@@ -37,9 +37,9 @@ OF_CONTROLLER = "PROCESSES_CONTROLLER"
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 
 _QUORUM = ("controller.quorum.voters", "controller.quorum.bootstrap.servers")
-# Each process gets its own values.
+# Settings that are not copied to all processes, because each needs its own value.
 _OWN = ("processes", "broker.id", "log.dir", "listeners", "advertised.listeners", *_QUORUM)
-# A second replica on the same machine would protect nothing.
+# Settings that default to 1 on a single machine, where a second replica would protect nothing.
 _REPLICATION_FACTORS = (
     "default.replication.factor",
     "offsets.topic.replication.factor",
@@ -159,7 +159,7 @@ def _connections_within_the_machine(config: BrokerConfig, static: Mapping[str, s
 
 
 def _own_controller(config: BrokerConfig) -> dict[str, str]:
-    """How the others find process 0, if it is the only controller that the configuration knows."""
+    """The setting with which the other processes find process 0, if it is the only configured controller."""
     address = config.advertised_controller_listeners[0]
     port = address.port or config.controller_listeners[0].port
     if not port:
@@ -168,7 +168,9 @@ def _own_controller(config: BrokerConfig) -> dict[str, str]:
 
 
 def _http_settings(config: BrokerConfig) -> dict[str, str]:
-    """People use the HTTP servers of process 0. It reaches those of the others on 127.0.0.1."""
+    """The HTTP settings of all processes except process 0: any free port on 127.0.0.1, without TLS.
+
+    Users connect only to the HTTP servers of process 0, which reaches the others there."""
     settings: dict[str, str] = {}
     if config.admin_port >= 0:
         settings |= {"admin.host": LOOPBACK, "admin.port": "0", "admin.ssl.enable": "false"}
@@ -241,7 +243,7 @@ class _Addresses:
             if named := self._advertised[listener]:
                 address, outside = _address(named[index if index < len(named) else 0])
                 if index >= len(named) and outside:
-                    # The same distance, so that a range of ports can be forwarded.
+                    # Shift the advertised port by as much as the bound port, so that a range of ports can be forwarded.
                     outside = outside + port - listener.port if port else 0
                 advertised.append(f"{address}:{outside}")
         settings = {"listeners": ",".join(bound)}

@@ -36,7 +36,7 @@ def run_service(
     count = process_count(config)
     former = [index for index in former_processes(config) if index >= count]
     if count == 1 and not former:
-        # The last process may have left just before a crash.
+        # Remove leftover files, in case the service crashed just after its last additional process had left.
         remove_remains(os.path.join(config.data_directory, PROCESSES_DIRECTORY))
         return None
     with _reserved_port() as reserved:
@@ -66,8 +66,10 @@ def _reserved_port() -> socket.socket:
 
 
 def _wait_for_former_processes(directories: Sequence[str]) -> None:
-    """After `kill -9`, the processes of the former supervisor may still be ending. If other nodes use the directories,
-    the start is refused later."""
+    """Wait briefly until the data directories are unlocked.
+
+    After `kill -9`, the processes of the former supervisor may still be ending. If a directory stays locked, its node
+    refuses to start later."""
     deadline = time.monotonic() + FORMER_END_S
     for directory in directories:
         try:

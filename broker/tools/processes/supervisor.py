@@ -38,7 +38,8 @@ STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DIAGNOSTICS = signal.SIGUSR1
 # Exit codes of a node that refuses its start: a failure, and a wrong configuration.
 REFUSED = (1, 2)
-# With the pauses, these are about seven minutes. Until then, a full disk may have space again.
+# How often a process may refuse its start before it is given up. With the pauses, that takes about seven minutes, in
+# which a full disk may get space again.
 REFUSALS_MAX = 20
 # A process whose event loop hangs for this long is killed. It first writes its stacks to the log.
 HANGS_S = 60.0
@@ -76,7 +77,7 @@ class Supervisor:
         self._selector.register(signals, selectors.EVENT_READ)
         signal.set_wakeup_fd(waker.fileno())
         for number in (*STOP_SIGNALS, DIAGNOSTICS, signal.SIGCHLD):
-            # Without a handler, there would be no byte for the selector.
+            # Python writes a signal to the wakeup descriptor only if it has a handler, so install an empty one.
             signal.signal(number, lambda number, frame: None)
         while not self._is_stopping or any(member.child for member in self._members):
             self._start_and_stop(time.monotonic())
@@ -144,7 +145,7 @@ class Supervisor:
             self._alive_at_s = now_s + self._service_manager.watchdog_s / 2
 
     def _time_left_s(self) -> float | None:
-        """Until something is due. None if there is nothing to wait for but signals and messages."""
+        """The seconds until the next timer is due. None if only signals and messages are awaited."""
         times = [member.start_at_s for member in self._members]
         times += [member.kill_at_s or member.heard_s + HANGS_S for member in self._members if member.started]
         times += [self._alive_at_s if self._service_manager.watchdog_s else None, self._moves.next_s]
@@ -152,7 +153,9 @@ class Supervisor:
         return max(0.0, min(due) - time.monotonic()) if due and not self._is_stopping else None
 
     def _begin(self, member: Member) -> None:
-        """Let the node start, as soon as it may. If there are data, all recover them at the same time."""
+        """Send a process its settings, which starts its node, unless it must still wait for process 0.
+
+        Only a node without a data directory waits. The others recover their data at the same time."""
         first = self._members[0]
         if member is first or (first.has_joined and first.child is not None) or os.path.exists(member.plan.directory):
             assert member.child is not None
@@ -192,7 +195,7 @@ class Supervisor:
             return
         for message in messages:
             member.heard_s = time.monotonic()
-            member.kill_at_s = None  # it was only paused, or very slow
+            member.kill_at_s = None  # cancel a planned kill: the process was only paused, or very slow
             if "ready" in message:
                 self._serves(member, message["ready"])
             elif "checked" in message:
@@ -233,7 +236,7 @@ class Supervisor:
         self._service_manager.notify(READY, status=f"serving clients with {len(serving)} processes")
 
     def _report_admin_ports(self) -> None:
-        """Process 0 includes the others in its answers about health and metrics."""
+        """Send process 0 the admin ports of the others, so that its health and metrics can include them."""
         first, *others = self._members
         if first.child is not None and first.has_settings:
             ports = {
@@ -278,5 +281,5 @@ class Supervisor:
         member.start_at_s = None
         logger.critical("%s does not start, and is not tried again: correct the problem, and restart", member)
         if member is self._members[0]:
-            # The others need its controller, and people its admin port.
+            # Stop the service: without process 0, it has neither its controller nor its admin port.
             self._stop(status)

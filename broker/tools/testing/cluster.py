@@ -261,7 +261,7 @@ class Cluster(ClusterClient):
             raise ClusterError(NOT_STARTED)
         self._disconnect()
         self._host.send(command=command, nodes=wanted)
-        # Loaded while the nodes start.
+        # Import the client now, so that the time for it overlaps with the start of the nodes.
         import millstream.broker.client.topics  # noqa: F401
 
         self._host.answer()

@@ -192,7 +192,7 @@ class ClusterClient:
         return client.retry(client.brokers)
 
     def _explanation(self) -> str:
-        """What helps to find out why the cluster does not reach a state."""
+        """Text to append to the error when the cluster does not reach an awaited state. Empty unless overridden."""
         return ""
 
     def _disconnect(self) -> None:
