@@ -1,4 +1,4 @@
-"""Which senders of Raft messages are the controllers of a broker that does not have their role.
+"""How a broker without the controller role decides that a sender of Raft messages is one of its controllers.
 
 Kafka's brokers fetch the metadata log, so they need no permission for the controllers. Here the leader of the log
 connects to the broker, whose authorizer may not know its principal. The broker accepts the log all the same if two

@@ -69,7 +69,8 @@ def read_first_cluster_id(filesystem: Filesystem, directory: str) -> str:
 
 
 def was_used(directory: str) -> bool:
-    """Whether a node has used the directory. Its metadata may be lost; the start is then refused, and must not find
-    changes."""
+    """Whether a node has used the directory: it has a metadata log, `meta.properties` or a partition.
+
+    Partitions count because a directory that has lost its metadata must not be prepared as a new one."""
     names = os.listdir(directory) if os.path.isdir(directory) else []
     return any(name in ("metadata", "meta.properties") or parse_directory_name(name) is not None for name in names)

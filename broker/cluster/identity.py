@@ -26,14 +26,15 @@ class ClusterIdentity:
     ) -> None:
         self._filesystem = filesystem
         self._directory = config.data_directory
-        # The id that somebody chose for the cluster, in case it does not exist yet.
+        # The id that the operator chose for a new cluster, or "". It has no effect once the cluster exists.
         self.first_cluster_id = read_first_cluster_id(filesystem, config.data_directory)
         self._properties = load_or_create_meta_properties(
             filesystem,
             config.data_directory,
             node_id=config.node_id,
             cluster_id=self.first_cluster_id,
-            # A dedicated controller has no other data. If it has a cluster id, it must also have a metadata log.
+            # A dedicated controller gets its cluster id from the metadata log. It has no other data, so a cluster id
+            # without a log can then only mean that the log was lost.
             begins_cluster=stands_alone(config) and config.is_broker,
             make_uuid=make_uuid,
         )

@@ -34,19 +34,19 @@ logger = logging.getLogger(__name__)
 
 VERSION = 2
 TIMEOUT_MS = 2_000.0
-# A leader finds its voters by itself. A voter that has waited that long asks the controllers what is wrong.
+# How long a voter waits for a leader to connect to it. After that, it sends join requests to the controllers.
 LEADER_WAIT_S = 5.0
-# Pause after a controller has accepted this node, for its first message to arrive, and between two attempts.
+# The pause between two join requests. After an accepted one, it gives the leader's first message time to arrive.
 PAUSE_S = 0.5
-# A voter with a new disk gets its vote back with the second answer, and sees it in the log a moment later. After this
-# many answers, the node stops asking.
+# A node stops asking for a vote after this many accepted join requests. A voter with a new disk normally gets its vote
+# back with the second one, and sees that in the log a moment later.
 ANSWERS_WITHOUT_VOTE_MAX = 10
-# A controller that has accepted this node so many times in a row cannot reach it.
+# If this many join requests in a row are accepted but no leader appears, the controller cannot connect to this node.
 ANSWERS_WITHOUT_LEADER_MAX = 10
 MISSING_VOTE_FILE = "waits-for-vote"
 # RaftMessages: the response has the active controller from this version on.
 LEADER_VERSION = 2
-# Controllers that are started together with this node elect a leader within this time, unless they recover for long.
+# How long `find_cluster` waits. Controllers that start together with this node usually elect a leader in this time.
 CLUSTER_WAIT_S = 5.0
 CLUSTER_PAUSE_S = 0.25
 _RETRIABLE = (ErrorCode.NONE, ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT)
@@ -197,7 +197,8 @@ class QuorumJoiner:
                 self._node_id,
             )
         elif self._quorum.configuration.voters.get(self._node_id) == NO_DIRECTORY:
-            # Leaders of earlier versions do not record directory ids. Others do, and the log then shows it.
+            # This voter's directory id is not in the log yet. Wait for it without asking again, because a leader that
+            # runs an earlier version never records it.
             await self._quorum.members_changed()
         else:
             await self._await_vote()
@@ -205,7 +206,7 @@ class QuorumJoiner:
     async def _await_vote(self) -> None:
         """Wait until the log shows this node's vote, for PAUSE_S at most.
 
-        An operator may take the vote again right after the node has got it."""
+        The node must stop asking as soon as it has the vote. Otherwise, it would undo an operator's removal of it."""
         with suppress(TimeoutError):
             async with asyncio.timeout(PAUSE_S):
                 while self._quorum.configuration.voters.get(self._node_id) != self._directory_id:

@@ -50,7 +50,7 @@ logger = logging.getLogger(__name__)
 REGISTRATION_VERSION = 4
 HEARTBEAT_VERSION = 1
 REGISTRATION_RETRY_S = 0.1
-# The pause doubles after each refusal, up to this limit. The session of the former process must expire first.
+# The longest pause after a refused registration. A restarted broker can be refused until its former session expires.
 REFUSED_RETRY_MAX_S = 1.0
 # The timeout of a registration is long enough for the election of a controller.
 REGISTRATION_TIMEOUT_MS = 5_000.0
@@ -159,7 +159,8 @@ class BrokerLifecycle:
         except TimeoutError:
             logger.warning("the controller did not move this broker's leadership in time; stopping anyway")
         if self._may_shut_down:
-            # The permission may arrive before the new leaders are in the image. Waiting fetches report them to clients.
+            # The controller may permit the shutdown before this broker's image has the new leaders. Wait for them, so
+            # that the responses to waiting fetches can name them.
             with contextlib.suppress(KafkaError):
                 await self.while_successors_run(self._barrier(), HANDOVER_SEEN_TIMEOUT_S)
 
@@ -337,7 +338,8 @@ class BrokerLifecycle:
             self._wait_log.finished(asyncio.get_running_loop().time())
             if not answer.error_code:
                 self._broker_epoch = answer.broker_epoch
-                # A later registration of this process is compared with this epoch.
+                # If this process registers again, it must report an offset of at least this epoch. Otherwise, the
+                # controller would take its directory for an old copy, see `tagged_fields`.
                 self._metadata_offset = max(self._metadata_offset, answer.broker_epoch)
                 return
             if answer.error_code != refused_with:

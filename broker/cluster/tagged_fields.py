@@ -103,7 +103,7 @@ def read_replica_reports(request: BrokerHeartbeatRequest) -> tuple[ReplicaReport
     count = min((len(field) - _COUNT.size) // _REPORT.size, REPLICA_REPORTS_MAX)
     reports = {}
     for topic_id, partition, state, *rest in _REPORT.iter_unpack(field[_COUNT.size :][: count * _REPORT.size]):
-        if state in _STATES:  # a newer version may know others
+        if state in _STATES:  # skip states that only a newer version knows
             reports[topic_id, partition] = ReplicaReport(ReplicaState(state), *rest)
     return reports, _COUNT.unpack_from(field)[0] > count
 

@@ -281,7 +281,7 @@ def _resolve_directories(values: dict[str, Any]) -> None:
     directories = values["log_dirs"]
     for directory in directories:
         if directory[0] in "\"'~$" or not directory.isprintable():
-            # Refuse it, because a new directory would get this name, and the data in the intended one would be missing.
+            # Quotes, ~ and $ are not expanded here, so the node would start in a new, empty directory with this name.
             raise ConfigError(
                 f"log.dirs: {directory} is not a path: write it without quotation marks, ~, $ and backslashes",
                 key="log.dirs",
@@ -398,7 +398,7 @@ def _resolve_quorum(values: dict[str, Any]) -> None:
 
 
 def _check_node_logins(values: Mapping[str, Any]) -> None:
-    """Nodes cannot get tokens from an identity provider, so those of a cluster need another login for each other."""
+    """Refuse OAUTHBEARER for logins between nodes, because a node cannot get tokens from an identity provider."""
     named = max(len(values["controller_quorum_voters"]), len(values["controller_quorum_bootstrap_servers"]))
     if named <= 1 and {"broker", "controller"} <= set(values["process_roles"]):
         return
@@ -441,7 +441,7 @@ def _check_authorization(values: Mapping[str, Any]) -> None:
     super_users = parse_super_users(values["super_users"])
     is_alone = len(values["controller_quorum_voters"]) <= 1 and not values["controller_quorum_bootstrap_servers"]
     if values["authorizer_class_name"] and not super_users and not is_alone:
-        # No ACL can allow the nodes to exchange the ACLs.
+        # ACLs cannot authorize the nodes, because the nodes must already talk to each other to replicate the ACLs.
         raise ConfigError(
             "authorizer.class.name is set, so that the nodes of this cluster would refuse each other: add their "
             "principals to super.users (User:ANONYMOUS if they connect without a login)",

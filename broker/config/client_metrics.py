@@ -53,8 +53,8 @@ def check_subscription_changes(changes: Changes) -> Changes:
         with _refused_as(ErrorCode.INVALID_REQUEST):
             definition = subscription_definition(name)
             with _refused_as(ErrorCode.INVALID_CONFIG):
-                definition.read(text)  # the type
-            definition.parse(text)  # the range
+                definition.read(text)  # checks only the type
+            definition.parse(text)  # also checks the range
     match_patterns(changes.get("match") or "")
     return changes
 

@@ -19,8 +19,8 @@ from millstream.broker.config.topic_configs import (
 )
 from millstream.protocol.config_numbers import ConfigSource, ConfigType
 
-# Settings that are only described if they are set, as in Kafka. Tools take a listed rate for a throttle that is still
-# in force.
+# Settings that are only described if they are set, as in Kafka. If such a rate is listed, tools assume that a throttle
+# is still in force.
 _LISTED_ONLY_IF_SET = frozenset(
     {
         "leader.replication.throttled.rate",
@@ -80,7 +80,8 @@ def describe_broker(config: BrokerConfig) -> list[DescribedConfig]:
         definition = _definition_of(name)
         synonyms = _listener_synonyms(config, definition) if name in of_listeners else broker_synonyms(config, name)
         value = synonyms[0].value if synonyms else None
-        if value is not None and name not in of_listeners:  # those of unused listeners were never parsed
+        # Values with a listener prefix are not normalized: they may be invalid if that listener is not in use.
+        if value is not None and name not in of_listeners:
             value = definition.normalized(value)
         source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
         read_only = definition.update is UpdateMode.READ_ONLY
@@ -96,7 +97,7 @@ def _definition_of(name: str) -> Definition:
 
 
 def _listener_synonyms(config: BrokerConfig, definition: Definition) -> list[Synonym]:
-    """The values for one listener, then those for all."""
+    """The synonyms of a setting with a listener prefix: its own values, then those of the unprefixed setting."""
     name, general = definition.name, without_listener(definition.name)
     own = [
         Synonym(name, None if definition.sensitive else layer[name], source)

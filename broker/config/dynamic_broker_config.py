@@ -1,7 +1,7 @@
 """Broker settings that change at run time: which they are, how a change is checked, and the values in force.
 
 A change of one broker, or of all, is part of the cluster metadata. When a node applies it there, it calls
-`DynamicConfig.update`, and then informs what does not read its settings at each use (`Node._reconfigure`).
+`DynamicConfig.update`, and then notifies the components that cache their settings (`Node._reconfigure`).
 """
 
 from __future__ import annotations
@@ -69,7 +69,9 @@ def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], chan
 
 
 def is_stored_apart(name: str) -> bool:
-    """Whether nodes of earlier releases fail if they find this setting among those of a broker, or of all brokers."""
+    """Whether this setting is stored apart from the other dynamic broker settings in the cluster metadata.
+
+    Nodes of earlier releases would fail if they found it among the others."""
     if name.startswith(LISTENER_PREFIX):
         return not is_security_setting(name)
     return name in (DIRECTORY_RATE, "log.check.bytes.per.second", "log.check.interval.ms")

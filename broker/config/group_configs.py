@@ -31,7 +31,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 DEAD_LETTER_QUEUE = "errors.deadletterqueue.topic.name"
 PAUSE = "share.delivery.pause"
-# Combinations of settings whose parsed form is kept.
+# The size limit of the cache of parsed group settings.
 KNOWN_CONFIGS_MAX = 1000
 
 
@@ -257,7 +257,7 @@ class GroupConfigs:
         self._broker = broker
         self._overrides = overrides
         self._last_broker = broker()
-        # By the overrides. Each request of a member needs its settings several times.
+        # A cache of parsed settings, keyed by a group's overrides. Each request of a member reads them several times.
         self._known: dict[tuple[tuple[str, str], ...], GroupConfig] = {}
 
     def __call__(self, group_id: str) -> GroupConfig:
@@ -296,9 +296,9 @@ def _limits(broker: BrokerConfig, definition: Definition) -> tuple[float, float]
 
 
 def limit_names(name: str) -> tuple[str, str]:
-    """The broker settings that limit a group setting. They need not exist."""
+    """The names of the broker settings with the minimum and maximum of a group setting. They need not exist."""
     protocol, _, rest = name.partition(".")
-    # Both numbers of the backoff have the same limit.
+    # share.release.backoff.max.ms has the same limits as share.release.backoff.ms.
     rest = rest.removeprefix("num.").replace("backoff.max.ms", "backoff.ms")
     return f"group.{protocol}.min.{rest}", f"group.{protocol}.max.{rest}"
 

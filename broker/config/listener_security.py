@@ -24,7 +24,8 @@ from millstream.protocol.config_numbers import ConfigType
 LISTENER_PREFIX = "listener.name."
 JAAS_CONFIG = "sasl.jaas.config"
 CLIENT_AUTH = "ssl.client.auth"
-# As in Kafka, a connection may log in again once a second. Shorter limits would close all connections again and again.
+# The lowest connections.max.reauth.ms. As in Kafka, a connection may log in again only once a second, so shorter
+# sessions would keep closing all connections.
 REAUTH_MS_MIN = 2000
 # The login module of each mechanism.
 MECHANISMS = {
@@ -82,7 +83,7 @@ def security_of(name: str, protocol: str, texts: Mapping[str, str]) -> ListenerS
         if (key := f"{prefix}{mechanism.lower()}.{JAAS_CONFIG}") in texts
     }
     if protocol == "SASL_SSL" and prefix + CLIENT_AUTH not in texts:
-        # The certificate would be a second proof of identity, so a listener must ask for it explicitly.
+        # Clients log in with SASL here, so they need a certificate only if the listener has its own ssl.client.auth.
         values["ssl_client_auth"] = "none"
     settings = SecuritySettings(**values)
     rules = PrincipalRules("ssl.principal.mapping.rules", settings.ssl_principal_mapping_rules)

@@ -183,6 +183,6 @@ def reachable_host(host: str) -> str:
     try:
         socket.getaddrinfo(name, None)
     except OSError:
-        # Clients cannot resolve a name that this machine cannot resolve.
+        # This machine cannot resolve its own host name, so clients probably cannot either.
         return "localhost"
     return name

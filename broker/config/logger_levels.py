@@ -15,7 +15,7 @@ from millstream.broker.config.describe import DescribedConfig
 from millstream.protocol.config_numbers import AlterOperation, ConfigSource, ConfigType
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Kafka has used both names.
+# The names of the root logger. Kafka has used both.
 _ROOT_NAMES = ("ROOT", "root")
 # Each name of Kafka stands for the logger of the part that does the same work here.
 KAFKA_LOGGERS = {
@@ -97,7 +97,7 @@ def _logger(name: str) -> logging.Logger:
 
 
 def _full_name(name: str) -> str:
-    """The loggers of extensions and tools may be named without that folder: `millstream.broker.mirrors`."""
+    """Insert `extensions` or `tools` into a name like `millstream.broker.mirrors`, if such a logger exists."""
     for folder in ("extensions", "tools"):
         full_name = name.replace("millstream.broker.", f"millstream.broker.{folder}.", 1)
         if full_name in logging.root.manager.loggerDict:

@@ -29,7 +29,7 @@ NODE_ID_STEP = 1000
 PROCESSES_DIRECTORY = "processes"
 # The listener between the processes of a single machine. Clients do not use it.
 BETWEEN_PROCESSES = "PROCESSES"
-# What a broker sets up at its start.
+# The settings that name topics and other things for a broker to create when it starts.
 SETUP_FILE, CREATE_TOPICS = "setup.file", "create.topics"
 SETUP_KEYS = (SETUP_FILE, CREATE_TOPICS)
 

@@ -148,7 +148,7 @@ class KerberosRules:
         for rule in self._rules:
             user = rule.apply(parts, default_realm)
             if user is not None:
-                # As in Kafka: otherwise the rules could confuse the principals of two realms.
+                # As in Kafka, a user name with / or @ is refused, so that principals of two realms are not confused.
                 return None if not user or "/" in user or "@" in user else user
         return None
 

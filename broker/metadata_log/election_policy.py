@@ -31,8 +31,8 @@ logger = logging.getLogger(__name__)
 
 DELAY_S_MIN = 0.005
 FIRST_S = 0.05
-# How long a voter without a log waits for the other voters. Long enough for a node with data that is started together
-# with the new ones: it answers after it has opened its log.
+# How long a voter without a log waits for the other voters to report their cluster ids. A voter that has a log and
+# starts at the same time must be able to open its log and answer within this time.
 WAIT_S = 5.0
 
 

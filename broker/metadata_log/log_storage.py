@@ -288,7 +288,7 @@ class LogStorage:
             self._snapshot = snapshot
         self._compact(previous)
         # The segments that are trimmed next may hold the newest term and vote, so write them again.
-        # A newer vote may be queued already, so this must not be the durable one.
+        # Use the newest state, not the durable one, which would override a newer vote that is still queued.
         self._stage_hard_state(self._newest_state)
         return self._sequences[0] if self._sequences else self._journal.next_sequence
 

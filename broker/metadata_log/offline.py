@@ -72,7 +72,7 @@ def create_first_log(filesystem: Filesystem, directory: str, image: MetadataImag
 
 
 def is_voter(filesystem: Filesystem, directory: str, node_id: int) -> bool:
-    """Whether the log shows that this node is a controller. It always does for the only one. Raises StorageError."""
+    """Whether the log shows that this node is a voter. Always true for a cluster's only voter. Raises StorageError."""
     storage = open_log(filesystem, directory, QuorumSettings(Configuration()))
     try:
         return storage.hard_state().voted_for == node_id or node_id in storage.snapshot().configuration.voters
@@ -93,7 +93,7 @@ def append_as_only_voter(
 
 
 def read_metadata(filesystem: Filesystem, directory: str) -> MetadataImage:
-    """The newest metadata in the log, including uncommitted entries. Repairs the log like a start.
+    """The newest metadata in the log, including uncommitted entries. Repairs the log, as a node does at startup.
 
     Raises StorageError if the log is damaged, and UnknownMetadata if it is of a newer version."""
     storage = open_log(filesystem, directory, QuorumSettings(Configuration()))
@@ -125,7 +125,7 @@ Item = dict[str, Any]
 
 
 def dump_entry(kind: int, payload: Buffer) -> Iterator[Item | object]:
-    """The contents of a journal entry: dicts, and the metadata records themselves. A dict's `problem` is damage."""
+    """The contents of a journal entry: dicts, and the metadata records themselves. Damage is a dict with `problem`."""
     try:
         if kind == ENTRY:
             entry = unpack_entry(payload)

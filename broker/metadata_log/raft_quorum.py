@@ -4,7 +4,7 @@
 
 A leader is the active controller once it has applied an entry of its own term. Its image then contains everything that
 was committed before. Elections start before the election timeout if the network shows that the leader is gone, see
-`transport` and `elections`. Pre-votes keep this harmless: a node with a live leader does not vote.
+`transport` and `election_policy`. Pre-votes keep this harmless: a node with a live leader does not vote.
 """
 
 from __future__ import annotations
@@ -51,12 +51,12 @@ from millstream.wal import CorruptionError, Filesystem, StorageError
 logger = logging.getLogger(__name__)
 
 STOP_TIMEOUT_S = 1.0
-# Committed entries up to this size change the image together. A request that waits for one waits for all of them.
+# Committed entries are applied to the image in groups of up to this size. A proposal completes only with its group.
 APPLY_BATCH_BYTES_MAX = 64 << 10
 # Limit of one entry. Sending a larger one would delay heartbeats so much that the quorum elects another leader. Kafka
 # has the same limit.
 ENTRY_BYTES_MAX = 8 << 20
-# The only voter proposes nothing if the disk has less space. A start needs more.
+# A cluster's only voter refuses metadata changes if its disk has less free space than this.
 FREE_BYTES_MIN = 128 << 10
 # The term of an election is at least the number of seconds since 2024, so that controllers that run on old copies of
 # their disks do not use a term again. Kafka's protocol has 31 bits for it. The limit leaves some for a wrong clock.
@@ -294,7 +294,7 @@ class RaftQuorum:
                 self._make_room()
                 free_bytes = self._filesystem.free_bytes(self._directory)
         except OSError:
-            return  # the write reports it
+            return  # the write that follows will report the disk error
         if free_bytes < FREE_BYTES_MIN:
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
@@ -367,7 +367,7 @@ class RaftQuorum:
         self._ticker = asyncio.get_running_loop().call_later(self._settings.tick_ms / 1000, self._tick)
         if self._elections.are_allowed():
             if not self._storage.last_index():
-                self._elections.schedule()  # the wait before the first election may have ended
+                self._elections.schedule()  # a node without a log may have just finished waiting for the other voters
             self._node.tick()
             self._readies.schedule()
 
@@ -449,8 +449,9 @@ class RaftQuorum:
             self._resign()
 
     def _resign(self) -> None:
-        """Let another voter start an election. The others keep their connections to this node, and would otherwise wait
-        for the election timeout."""
+        """Ask another voter to start an election, because the metadata log of this node has failed.
+
+        The connections to this node stay open, so the other voters would otherwise wait for the election timeout."""
         status = self._node.status()
         successor = self._peers.successor(status)
         if successor is not None:

@@ -25,7 +25,7 @@ from millstream.broker.metadata_log.snapshot_file import Snapshot, snapshot_of
 from millstream.raft import Message, RaftNode, Ready
 from millstream.wal import StorageError
 
-# Readies that may wait for the disk. Further changes collect in the Raft core.
+# How many Readies may wait for the disk. Further changes collect in the Raft core.
 READIES_PENDING_MAX = 256
 
 _Staged = tuple[Ready, Snapshot | None]
@@ -81,7 +81,7 @@ class ReadyLoop:
         try:
             self._take_readies()
         except Exception as error:  # noqa: BLE001 - any error in our code must stop this node with a log line
-            # If the journal refuses data during a write, that write has failed. Its error message is the useful one.
+            # A StorageError during a write means that the write has failed. `_written` reports its more useful error.
             if not (isinstance(error, StorageError) and self._writing is not None):
                 self._fail(error)
 

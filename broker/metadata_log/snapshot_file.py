@@ -31,8 +31,8 @@ _LENGTH = struct.Struct(">I")
 class Snapshot:
     """Metadata and content of one snapshot. Never changed.
 
-    `file_format` is the version of the file format to write. Content that was received is not decoded, so it has the
-    oldest one that is possible."""
+    `file_format` is the version of the file format to write. A snapshot from the leader is not decoded, so it is
+    written in the oldest format that can hold its metadata."""
 
     __slots__ = ("content", "file_format", "metadata")
 

@@ -23,15 +23,15 @@ class LeadershipWatch:
     def __init__(self) -> None:
         # Nodes whose connection broke and could not be made again.
         self.lost: set[int] = set()
-        # The controller before this node, if it was another one.
+        # The last other node that was the active controller. None if there has been none.
         self.deposed: int | None = None
         self._is_active = False
         self._leader_id: int | None = None
         self._on_active: list[Callable[[bool], None]] = []
         self._on_leader: list[Callable[[], None]] = []
         self._on_lost: list[Callable[[int], None]] = []
-        # The futures of `changed`, in order. Each request to the controller waits for a change, and gives up when it is
-        # answered.
+        # The futures of `changed`, as an ordered set. Removal must be cheap: each request to the controller adds one,
+        # and cancels it when the response arrives.
         self._waiting: dict[asyncio.Future[None], None] = {}
         self._waiting_for_members: dict[asyncio.Future[None], None] = {}
         self._awaited: tuple[int, asyncio.Future[None]] | None = None

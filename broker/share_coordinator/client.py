@@ -21,7 +21,7 @@ logger = logging.getLogger(__name__)
 
 # A coordinator that is loading or moving is asked again after these pauses: 5 seconds in total.
 RETRIES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.8, 1.0, 1.0, 1.0)
-# Longer than the coordinator waits for the commit of its records (share.coordinator.write.timeout.ms).
+# A request times out this much later than the coordinator's wait for its commit (share.coordinator.write.timeout.ms).
 RESPONSE_MARGIN_MS = 5_000
 # Connections to each node for each API. A broker serves one request of a connection at a time, and each waits for a
 # commit.
@@ -69,7 +69,7 @@ class ShareStateClient:
         self._connect = connect
         self._timeout_ms = write_timeout_ms + RESPONSE_MARGIN_MS
         self._peers: dict[tuple[int, type[Request], int], PeerConnection] = {}
-        # Each reason is logged once, because requests are repeated.
+        # The last error from creating `__share_group_state`. It is kept so that retries do not log it again.
         self._creation_error: ErrorCode | None = None
 
     def close(self) -> None:
@@ -249,7 +249,7 @@ def _failed(request: type[Request], partitions: Iterable[TopicIdPartition]) -> d
 
 
 def _without_state(request: type[Request], partitions: Iterable[TopicIdPartition]) -> dict[TopicIdPartition, Any]:
-    """The results before the first share partition was initialized. They equal those of a coordinator."""
+    """The results while `__share_group_state` does not exist: what a coordinator without any state would answer."""
     if request is messages.ReadShareGroupStateSummaryRequest:
         result = messages.ReadShareGroupStateSummaryResponsePartitionResult
         return {each: result(partition=each[1], start_offset=NO_START_OFFSET) for each in partitions}

@@ -27,19 +27,19 @@ from millstream.protocol.messages import share_group_state as messages
 
 logger = logging.getLogger(__name__)
 
-# Largest size of one decision. Such a decision blocks the event loop for a few milliseconds.
+# A request is split into decisions of at most about this size, because each one runs without yielding the event loop.
 PARTITIONS_PER_DECISION = 50
 STATE_BATCHES_PER_DECISION = 200
-# Decisions of one request that wait for commits at the same time. The commits of the log are shared.
+# How many decisions of one request may wait for their commit at the same time, so that they can share a group commit.
 UNCOMMITTED_DECISIONS_MAX = 100
-# How long to wait until all replicas have deleted old records. They do it later if they are slower.
+# How long pruning waits until all replicas have deleted the old records. Slower replicas delete them later.
 DELETION_TIMEOUT_MS = 30_000
 
 Rule = Callable[[ShareStateShard, SharePartitionId, Any, ShareDecision], Any]
 
 
 class _Part(NamedTuple):
-    """One share partition of a request, or some state batches of a large write. `place` is that of its result."""
+    """One share partition of a request, or some state batches of a large write. `place` indexes the results."""
 
     place: int
     partition: SharePartitionId
@@ -61,7 +61,7 @@ class _Planned:
 
 @dataclass(frozen=True, slots=True)
 class StateApi:
-    """The messages of one API, from the outside in, and the rule for one share partition."""
+    """The response types of one API, and the method of the shard that handles one share partition of a request."""
 
     response: type[Response]
     topic_result: type[Any]
@@ -125,7 +125,7 @@ class ShareCoordinator:
         self._publisher = publisher
         self._pruning: dict[int, asyncio.Task[None]] = {}
         self._later: set[asyncio.Task[None]] = set()
-        # One at a time, because an encoded state can take several MB.
+        # Long snapshots are encoded one at a time, because each can take several MB.
         self._encoding = asyncio.Lock()
         self._runtime: CoordinatorRuntime[ShareStateShard, ShareRecord] = CoordinatorRuntime(
             lambda index, leader_epoch: ShareStateShard(
@@ -163,7 +163,7 @@ class ShareCoordinator:
             task.cancel()
 
     def share_partitions(self) -> list[Collection[SharePartitionId]]:
-        """The share partitions that have a state here, in parts. Read them before the next `await`."""
+        """The share partitions with a state here, as one live view per shard. Read them before the next `await`."""
         return [shard.share_partitions for shard in self._runtime.shards()]
 
     def partition_of(self, coordinator_key: str) -> int:
@@ -192,7 +192,7 @@ class ShareCoordinator:
 
         def add_results(parts: Sequence[_Part], answer: KafkaError | Sequence[Any]) -> None:
             for number, part in enumerate(parts):
-                # If a write was divided, one error is its result.
+                # A large write has several parts. If one of them fails, its error is the result of the whole write.
                 if not isinstance(results[part.place], KafkaError):
                     results[part.place] = answer if isinstance(answer, KafkaError) else answer[number]
 
@@ -260,7 +260,7 @@ class ShareCoordinator:
 
     async def _prune(self, index: int) -> None:
         try:
-            # The response waits for the commit of all snapshots.
+            # `ask` returns only when earlier snapshots are committed, so the records that they replace can be deleted.
             offset = await self._runtime.ask(
                 index, lambda shard, decision, reply: decision.reply(reply, shard.first_needed_offset)
             )

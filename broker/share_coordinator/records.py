@@ -22,7 +22,7 @@ from millstream.protocol.versioned import VERSION_BYTES, decode_versioned, encod
 
 # Batches of a long state that are encoded in one step.
 BATCHES_PER_STEP = 100
-# The group has not read from the partition yet. share.auto.offset.reset decides where it begins.
+# The start offset of a group that has not read from the partition yet. share.auto.offset.reset decides where it begins.
 NO_START_OFFSET = -1
 
 
@@ -107,7 +107,7 @@ def encode_record(record: ShareRecord) -> tuple[bytes, bytes | None]:
 
 
 def encode_in_slices(state: ShareState, batches: StateBatches) -> Steps[bytes]:
-    """The value of a snapshot with `batches`. If they change in the meantime, it has some of the changes."""
+    """Encode a snapshot's value in steps. If `batches` change meanwhile, it may have some of the changes."""
     found = _LateBatches()
     offset = state.start_offset
     while part := batches.part(offset, BATCHES_PER_STEP):
@@ -120,7 +120,7 @@ def encode_in_slices(state: ShareState, batches: StateBatches) -> Steps[bytes]:
 
 
 class _LateBatches(list[Any]):
-    """Batches that get the format of messages when they are encoded. All together would take much memory."""
+    """A list that converts each batch to a protocol message only while it is iterated over, to save memory."""
 
     def __iter__(self) -> Iterator[share_group_state.StateBatch]:
         return (encoded for each in super().__iter__() for encoded in encoded_batches((each,)))

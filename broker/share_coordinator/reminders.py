@@ -29,7 +29,7 @@ ByGroup: TypeAlias = Mapping[str, Collection[TopicIdPartition]]
 
 
 class _Leader(NamedTuple):
-    """`broker_epoch` changes when the node is restarted."""
+    """The leader of a partition. `broker_epoch` changes when it restarts, so it then gets its reminders again."""
 
     node_id: int
     broker_epoch: int
@@ -105,7 +105,7 @@ class Reminders:
                 share_partitions = [each for shard in shards for each in shard]
                 new = await self._slices.run(self._by_leader(share_partitions, self._watched_by))
                 if not all(await asyncio.gather(*(self._let_watch(*each) for each in new.items()))):
-                    image = None  # The next check tries again.
+                    image = None  # This makes the next check send the unanswered reminders again.
 
     async def _let_watch(self, leader: _Leader, share_partitions: Sequence[SharePartitionId]) -> bool:
         """Ask a leader to watch these share partitions for deleted jobs. Returns whether the leader has answered."""

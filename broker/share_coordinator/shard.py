@@ -47,11 +47,11 @@ from millstream.protocol.records import ControlType
 ShareDecision: TypeAlias = Decision[ShareRecord]
 _PRUNING_TIMER: TimerKey = ("pruning",)
 _DEAD_LETTERS_TIMER: TimerKey = ("dead-letters",)
-# How often to look for dead letters that nobody writes.
+# How often to look for records that still wait for their dead letter, and to remind their leaders.
 DEAD_LETTERS_INTERVAL_MS = 30_000
-# Snapshots are repeated if the log has this many times the records that a log of only snapshots would have.
+# A snapshot is written again, so that the log can be pruned, once it is this many records per share partition old.
 LOG_GROWTH_MAX = 2
-# The snapshots of longer states are encoded in slices.
+# The snapshot of a state with more batches than this is a "long snapshot", which is encoded in slices.
 BATCHES_AT_ONCE_MAX = 1000
 
 LaterRule: TypeAlias = Callable[["ShareStateShard", ShareDecision], None]
@@ -205,7 +205,8 @@ class ShareStateShard:
             self._run_later(self._encode_long_snapshot(partition, stored, now_ms))
 
     def _encode_long_snapshot(self, partition: SharePartitionId, stored: _Stored, now_ms: int) -> Steps[LaterRule]:
-        stored.changes.clear()  # It may have waited for others.
+        # Changes made while this snapshot waited for other snapshots are in `stored.batches`, which is encoded below.
+        stored.changes.clear()
         state = self._next_snapshot(stored.state, (), now_ms)
         encoded = yield from encode_in_slices(state, stored.batches)
         snapshot = ShareSnapshot(partition, state, encoded)
@@ -226,7 +227,7 @@ class ShareStateShard:
         )
         decision.records += [snapshot, update]
         stored.changes.clear()
-        # If the snapshot cannot be appended, the next one follows after as many updates.
+        # Reset the count here, not only in `replay`: if the append fails, the next attempt waits a full interval.
         stored.has_long_snapshot, stored.update_count = False, 0
 
     def delete_topics(self, topic_ids: Collection[bytes], decision: ShareDecision) -> None:
@@ -374,7 +375,7 @@ class ShareStateShard:
             batches=merge(batches, start_offset),
         )
         stored = self._stored[partition]
-        # A long state is repeated less often. With delayed jobs, it can have tens of thousands of batches.
+        # A state with many batches gets snapshots less often. With delayed jobs, it can have tens of thousands.
         interval = max(self._config.share_coordinator_snapshot_update_records_per_snapshot, len(stored.batches))
         if stored.update_count < interval:
             return update

@@ -97,7 +97,7 @@ def _from(batches: Iterable[StateBatch], start_offset: int) -> list[StateBatch]:
 def _overlay(below: Iterable[StateBatch], batch: StateBatch) -> list[StateBatch]:
     """Combine `batch` with the batches that it overlaps or touches."""
     pieces: list[StateBatch] = []
-    # The offset up to which `batch` is done.
+    # The first offset of `batch` that `pieces` does not cover yet.
     position = batch.first_offset
     for old in below:
         if _priority(old) >= _priority(batch):

@@ -5,14 +5,14 @@ from __future__ import annotations
 from millstream.broker.config.group_configs import GroupConfig
 
 NO_BACKOFF = "off"
-# A backoff is up to this share shorter or longer.
+# Jitter makes a backoff shorter or longer by up to this fraction.
 JITTER = 0.2
-# Its multiples are spread evenly between two whole numbers.
+# The fractional parts of its multiples are spread evenly between 0 and 1, so they can replace random numbers.
 _GOLDEN_RATIO = 0.6180339887498949
 
 
 def shortest_deadline_ms(config: GroupConfig) -> float:
-    """No lock and no backoff that begins now ends sooner."""
+    """The shortest duration that a new lock or backoff can have with these settings."""
     if config.share_release_backoff_mode == NO_BACKOFF:
         return config.share_record_lock_duration_ms
     backoff_ms = min(config.share_release_backoff_ms, config.share_release_backoff_max_ms)
@@ -26,7 +26,7 @@ def backoff_end_ms(first_offset: int, delivery_count: int, config: GroupConfig, 
     backoff_ms = config.share_release_backoff_ms
     if config.share_release_backoff_mode == "exponential":
         backoff_ms <<= delivery_count - 1
-    # The offset decides, so that records which failed together are not all repeated together.
+    # The jitter depends on the offset, so that records which failed together are not all delivered again together.
     place = (first_offset + delivery_count) * _GOLDEN_RATIO % 1
     jittered_ms = backoff_ms * (1 + JITTER * (2 * place - 1))
     return now_ms + max(1, round(min(jittered_ms, config.share_release_backoff_max_ms)))

@@ -27,11 +27,11 @@ GROUP_ENABLE = "errors.deadletterqueue.group.enable"
 NEW_TOPIC_CONFIGS = {GROUP_ENABLE: "true", "message.timestamp.type": "CreateTime"}
 # How long the leader may wait for the in-sync replicas.
 WRITE_TIMEOUT_MS = 30_000
-# The leader answers later than that if it is busy.
+# Added to WRITE_TIMEOUT_MS when waiting for the response, because a busy leader answers late.
 RESPONSE_MARGIN_MS = 5_000
 # Later versions identify topics by id.
 PRODUCE_VERSION = 12
-# Share partitions that write dead letters at the same time. The others wait.
+# How many share partitions may write dead letters at the same time. The others wait.
 WRITES_AT_ONCE = 50
 _TRANSIENT = frozenset(
     {
@@ -99,7 +99,7 @@ class DeadLetterQueues:
         self._connect = connect
         self._clock = clock
         self._peers: dict[int, PeerConnection] = {}
-        # Held from before the dead letters are built, because those of one write can take max.message.bytes.
+        # Limits memory: a writer acquires it before it builds its batch, which can be as large as max.message.bytes.
         self.writing = asyncio.Semaphore(WRITES_AT_ONCE)
         self.counts = DeadLetterCounts()
 

@@ -49,7 +49,7 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# Dead letters that are written together.
+# The maximum number of dead letters in one write.
 LETTERS_AT_ONCE = 500
 # The pause before a failed write is repeated. It doubles up to the maximum.
 RETRY_MS_MIN, RETRY_MS_MAX = 1_000, 30_000
@@ -114,7 +114,7 @@ class DeadLetters:
         self._waiting: deque[DeadRecords] = deque()
         self._writing: asyncio.Task[None] | None = None
         self._problem = ""
-        # Whether the share coordinator knows of all of them.
+        # Whether the share coordinator has stored all waiting records as ARCHIVING.
         self._is_stored = True
 
     @property
@@ -211,7 +211,7 @@ class DeadLetters:
     # --- the letters -------------------------------------------------------------------------------------------
 
     async def _write(self, chosen: Sequence[DeadRecords]) -> Sequence[DeadRecords]:
-        """Write the first of these, as many as fit in a batch. Returns them. Raises NotWritten."""
+        """Write dead letters for as many of `chosen` as fit in one batch. Returns those records. Raises NotWritten."""
         config = self._config()
         name = config.errors_deadletterqueue_topic_name
         if not name:
@@ -259,12 +259,12 @@ class DeadLetters:
         return letters
 
     def _has_records_after(self, timestamp: int) -> bool:
-        """Whether the clock of a producer is ahead."""
+        """Whether the log has a record that is newer than `timestamp`, as happens if a producer's clock is ahead."""
         log = self._partition.log
         try:
             return log.offset_for_timestamp(timestamp + 1, max_offset=log.log_end_offset) is not None
         except (KafkaError, StorageError):
-            return False  # A letter without a copy can still be written.
+            return False  # The dead letter can be written without reading the original record.
 
     def _headers(self, source: str, offset: int, dead: DeadRecords) -> list[Header]:
         """The headers of a dead letter, in Kafka's order."""
@@ -314,7 +314,9 @@ class DeadLetters:
 
 
 def found_dead(batches: Sequence[StateBatch], config: GroupConfig) -> list[DeadRecords]:
-    """The dead letters that the former leader has not written. The reason is not stored, so Kafka guesses it, too."""
+    """The ARCHIVING records in a loaded state, whose dead letters the former leader may not have written.
+
+    The state does not include the reason, so it is guessed from the delivery count, as in Kafka."""
 
     def guessed(delivery_count: int) -> Reason:
         if not delivery_count:

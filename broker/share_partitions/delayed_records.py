@@ -31,7 +31,7 @@ class DelayedRecords:
         return self.delayed_count + self._unchecked_count
 
     def start_offset(self, end_offset: int) -> int:
-        """The first of these records, or `end_offset` if there are none."""
+        """The lowest offset of a delayed or unchecked record, or `end_offset` if there are none."""
         first = self._firsts[0] if self._firsts else end_offset
         return min(first, self._unchecked[0].first) if self._unchecked else first
 
@@ -139,7 +139,7 @@ class DelayedRecords:
         return sorted(lost)
 
     def drop_holes(self, holes: Sequence[Span]) -> list[Span]:
-        """Compaction has removed these records. Returns those that were here. The others become unchecked."""
+        """Remove and return the records in `holes`, which compaction has deleted. All others become unchecked."""
         spans = sorted(self.take_all())
         kept = list(without(spans, holes))
         for span in kept:

@@ -34,7 +34,7 @@ CHECK_S = 1.0
 RETRY_MS = 5_000
 # A group is forgotten when no reminder has named it for so long: it was deleted, or the partition has another leader.
 WATCHED_MS = 120_000
-# How long a request waits for a check.
+# How long `check_now` waits for deleted jobs to be given up.
 WAIT_S = 0.5
 
 
@@ -108,7 +108,8 @@ class DeletionWatch:
     async def check_now(self, group_id: str) -> None:
         """Returns when the deleted jobs of a group are given up, or after WAIT_S."""
         if group_id in self._checks:
-            await asyncio.wait([self._checks[group_id]], timeout=WAIT_S / 2)  # It may not have the last deletion.
+            # The running check may have begun before the latest deletion, so wait for it and then begin another.
+            await asyncio.wait([self._checks[group_id]], timeout=WAIT_S / 2)
         await self._slices.run(self._begin_check(group_id))
         if group_id in self._checks:
             await asyncio.wait([self._checks[group_id]], timeout=WAIT_S / 2)
@@ -179,7 +180,8 @@ class DeletionWatch:
         """Give up the deleted jobs of one share partition. `start_offset` is its stored start offset."""
         deletions, config, holes = _deletions(partition), self._table.config_of(group_id), NO_HOLES
         if start_offset == NO_START_OFFSET:
-            # Loading stores the start. Other groups choose theirs when the first member fetches.
+            # The group has no start offset yet. With `earliest`, load the share partition now, which stores one.
+            # With other reset policies, the start offset is chosen when the first member fetches.
             must_load = config.share_auto_offset_reset == EARLIEST
         else:
             must_load = start_offset < deletions.log_start_offset
@@ -187,11 +189,12 @@ class DeletionWatch:
                 try:
                     holes = await find_holes(partition, start_offset, config)
                 except (KafkaError, StorageError):
-                    return  # Members report a log that cannot be read.
+                    return  # The error is reported when a member fetches from this log.
         if must_load or holes.spans:
             identity = SharePartitionId(group_id, partition.topic_id, partition.index)
             found = self._table.find(identity)
-            # Loading it again would interrupt its dead letters, and write some twice.
+            # A share partition without members may still be writing dead letters. Try again later, because opening
+            # it now would interrupt that and write some of them twice.
             if found is not None and found.is_unused and not found.waiting_letters.problem:
                 watched.retry_ms = 0
                 return

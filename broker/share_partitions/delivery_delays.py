@@ -106,7 +106,7 @@ class DeliveryDelays:
         """Free all delayed jobs, because the group does not delay jobs any more."""
         self.close()
         self._locks.delayed = None
-        self._records.check_again()  # It joins neighbours, so that there are few ranges.
+        self._records.check_again()  # This merges adjacent ranges, so that `add_due` gets only a few.
         self._locks.add_due(self._records.take_all())
 
     def check_again(self) -> None:
@@ -114,7 +114,7 @@ class DeliveryDelays:
         self._records.check_again()
 
     def update(self, config: GroupConfig) -> None:
-        """Let members acquire what is due, and look for more. Raises the error of the last search."""
+        """Free the jobs that are due, and start reading more due times. Raises the error of the previous read."""
         self.drop_deleted(config)
         if config.share_delivery_delay_ms != self._config.share_delivery_delay_ms:
             self._records.check_again()
@@ -167,12 +167,13 @@ class DeliveryDelays:
     def _give_up_unchecked(self, lost: Sequence[Span], config: GroupConfig) -> tuple[StateBatch, ...]:
         """Give up deleted records whose due time is unknown.
 
-        They may have been delayed jobs. But if they exceed the limit for those, they were a backlog."""
+        They get dead letters, because they may have been delayed jobs. But more than
+        `share.delivery.delay.max.records` of them count as an ordinary backlog, which gets none."""
         may_be_delayed = record_count(lost) <= config.share_delivery_delay_max_records
         return self._locks.give_up(lost, with_letters=may_be_delayed and bool(config.errors_deadletterqueue_topic_name))
 
     def still_expired(self, found: Scan, oldest_ms: int) -> list[Span] | None:
-        """The expired batches without jobs that became due later. Their age counts from then on.
+        """The batches of `found.expired` that are still too old if a job's age is counted from its due time.
 
         Returns None if a thread must unpack some of them first. `on_free` is called when it has finished."""
         delay_ms = self._config.share_delivery_delay_ms
@@ -191,7 +192,7 @@ class DeliveryDelays:
         if not packed:
             return [span for span in found.expired if due[span.first] < oldest_ms]
         if self._unpacking is None:
-            # Only what this read needs, so that it stays small.
+            # Keep only the entries that this read needs, so that the cache stays small.
             self._newest_due = due
             unpacking = in_worker(newest_due_times, found.records, packed, delay_ms=delay_ms)
             self._unpacking = self._loop.create_task(unpacking, name=f"unpack-{self._name}")
@@ -219,7 +220,7 @@ class DeliveryDelays:
     def _schedule(self) -> None:
         """Start the timer for the next job. A running timer may already be early enough.
 
-        Without room for more records, members continue when the results of others are stored."""
+        At the limit of record locks, no timer is needed: the next stored acknowledgement wakes waiting fetches."""
         due_ms = self._records.next_due_ms
         if due_ms is None or not self._locks.room(self._config):
             return
@@ -234,7 +235,7 @@ class DeliveryDelays:
 
     def _wake(self) -> None:
         self._timer = None
-        # Members may be busy or paused. A deleted job that became free would get no dead letter.
+        # Drop deleted jobs first, because no fetch may have done so lately. Once freed, they would get no dead letter.
         self.drop_deleted(self._config)
         if self._free_due():
             self._on_free()
@@ -261,7 +262,7 @@ class DeliveryDelays:
             assert offset is not None
             data, aborted = self._log.read(offset, self._config, max_bytes=READ_BYTES, at_least_one_batch=True)
             if not data:
-                return  # They may be in object storage. Members are notified when they have arrived.
+                return  # The records may be in object storage. Members are notified when that read ends.
             hidden = set(scan(data, offset, aborted, records_max=sys.maxsize).hidden) if aborted else set()
             if await self._slices.run(self._check_batches(data, offset, hidden)):
                 self._on_free()
@@ -311,7 +312,8 @@ class DeliveryDelays:
         """Add the due times that were found in one batch. Returns whether members can acquire more."""
         unreadable = [Span(each.first, each.last) for each in found if each.due_ms == UNREADABLE]
         if unreadable:
-            # After a restart, the batch may be read for its other jobs. The finished ones were reported before.
+            # Keep only records that are still unchecked. After a restart, a batch is read again for its unfinished
+            # jobs, and its finished ones must not be reported twice.
             unchecked = list(takewhile(lambda each: each.first <= header.last_offset, self._records.unchecked))
             unreadable = list(without(unreadable, list(without(unreadable, unchecked))))
         has_queue, delay_ms = bool(self._config.errors_deadletterqueue_topic_name), self._config.share_delivery_delay_ms
@@ -329,7 +331,7 @@ class DeliveryDelays:
         return bool(due)
 
     def _refuse(self, unreadable: Sequence[Span], *, has_queue: bool) -> None:
-        """These jobs become dead letters. Without a dead letter queue they are delivered, so that none is lost."""
+        """Turn jobs with an unreadable delay header into dead letters. Without a queue for those, only warn."""
         if not self._had_unreadable:
             self._had_unreadable = True
             logger.warning(

@@ -80,7 +80,7 @@ def newest_due_times(data: Buffer, batches: Iterable[tuple[int, BatchHeader]], *
 def _records_with_delay(data: Buffer, position: int, header: BatchHeader, *, has_delay: bool) -> list[Record]:
     """All records of a batch, or none if no record has one of the headers and `has_delay` is false.
 
-    A batch that cannot be read has no delays. Its consumer finds out what is wrong."""
+    A batch that cannot be decoded is treated as not delayed, so that its consumer gets it and sees the error."""
     try:
         if not has_delay:
             block = read_record_block(data, position, header, UNPACKED_BYTES_MAX)
@@ -111,7 +111,7 @@ def _stated_time_ms(record: Record) -> int | None:
 
 
 def _time_ms(name: str, value: bytes, timestamp: int) -> int | None:
-    """Fractions of a ms are rounded up, so that no job is early."""
+    """The due time in one header, or None if it is unreadable. It is rounded up, so that no job is early."""
     if name == SPRINGS_DUE_TIME:
         return int.from_bytes(value, "big", signed=True) if len(value) <= SPRINGS_BYTES_MAX else None
     if name == DELIVER_AFTER and value.isdigit():
@@ -121,7 +121,7 @@ def _time_ms(name: str, value: bytes, timestamp: int) -> int | None:
         number, unit = Decimal(match[1]), match[2] or ""
         if name == DELIVER_AT:
             return None if unit else _unix_ms(number)
-        # In upper case, M could also be a month.
+        # Units in upper case are refused, because M could also mean months.
         return timestamp + math.ceil(number * _MS_PER_UNIT[unit]) if unit in _MS_PER_UNIT else None
     if name == DELIVER_AT and _TIME_WITH_ZONE.fullmatch(text):
         with suppress(ValueError):

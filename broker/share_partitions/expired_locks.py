@@ -13,7 +13,8 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.records import SharePartitionId
 
-# After the last one, in addition to the lock duration: the next lock cannot expire earlier.
+# How long expired locks are reported after the latest expiry. The lock duration is added to this, because a lock that
+# is acquired afterwards cannot expire sooner.
 SHOWN_MS = 600_000
 
 
@@ -40,7 +41,7 @@ class ExpiredLocks:
         before = self._by_id.pop(identity, None)
         if before is not None and self._is_shown(identity, before):
             records += before.records
-        # The oldest one goes, so that this does not grow if nobody asks.
+        # Drop the oldest entry if it is outdated, so that the dict does not grow when `recent` is never called.
         oldest = next(iter(self._by_id.items()), None)
         if oldest is not None and not self._is_shown(*oldest):
             del self._by_id[oldest[0]]

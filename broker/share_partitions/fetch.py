@@ -33,14 +33,14 @@ PARTITIONS_AT_ONCE = 50
 # The longest wait of a member that holds as many records as it may. franz-go fetches ahead, and cannot acknowledge
 # them before it has the response.
 FULL_MEMBER_WAIT_MS = 50
-# Errors that last until a log is repaired. Clients fetch again at once, so the response waits as if it had no news.
+# Errors that last until a log is repaired. Clients fetch again at once, so the response waits up to DAMAGE_WAIT_MS.
 DAMAGE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR)
 DAMAGE_WAIT_MS = 1000
 
 
 class FetchSender(Sender, Protocol):
     def complete(self, response: ShareFetchResponse, record_bytes: int) -> None:
-        """Add what does not concern share groups: current leaders, and the throttle time."""
+        """Add the current leaders and the throttle time to the response."""
         ...
 
 
@@ -75,7 +75,7 @@ class FetchCall:
         self._errors: dict[TopicIdPartition, KafkaError] = {}
 
     async def run(self, max_wait_ms: int) -> ShareFetchResponse | Deferred:
-        """Waits for records if there are none, and if the response has no other news."""
+        """Read the partitions of the session. Waits if there are no records, acknowledgements or errors to return."""
         wait_until_ms = self._clock.monotonic_ms() + max_wait_ms
         partitions = await self._slices.run(self._find_partitions())
         # Nobody would close share partitions that are opened after the end of the session.
@@ -116,7 +116,7 @@ class FetchCall:
         held_max = yield from self._apply_member_limit()
         for share_partition in share_partitions:
             if self._session.has_ended:
-                return  # Nobody would release the records.
+                return  # Records acquired after the end of the session would not be released.
             if not share_partition.loaded.done():
                 continue  # The next request gets its records.
             topic_partition = (share_partition.identity.topic_id, share_partition.identity.index)
@@ -138,9 +138,9 @@ class FetchCall:
             self._partitions.member_limits.filled(session.group_id, session.member_id, held_max, now_ms)
 
     def _apply_member_limit(self) -> Steps[int | None]:
-        """Returns how many records the member can have after this read. None if it has no limit.
+        """Lower `_limits` to the member's limit. Returns how many records it can hold after this read, or None.
 
-        It is checked before each read, because locks expire meanwhile."""
+        The limit is computed again before each read, because locks can expire while the request waits."""
         group_id, member_id, members = self._session.group_id, self._session.member_id, self._partitions.member_limits
         if members.of(group_id, member_id, self._config) is None:
             return None
@@ -161,7 +161,7 @@ class FetchCall:
         return self._has_news or self._session.has_ended
 
     def response(self) -> Steps[ShareFetchResponse]:
-        """Partitions without news are left out, unless they are new in the session."""
+        """Build the response. It has the partitions with records, errors or acknowledgements, and newly added ones."""
         lock_ms = self._partitions.config_of(self._session.group_id).share_record_lock_duration_ms
         response = ShareFetchResponse(acquisition_lock_timeout_ms=lock_ms)
         topics: dict[bytes, ShareFetchableTopicResponse] = {}
@@ -236,7 +236,7 @@ class WaitingFetch(Deferred):
             partition.readers.subscribe(self._on_progress)
             share_partition.subscribe(self._on_free)
             if len(share_partitions) > PARTITIONS_AT_ONCE:
-                # Something may have changed while the others were read.
+                # Reading so many partitions may have yielded to the event loop, so check each one again.
                 self._on_free(share_partition)
 
     def _on_progress(self, partition: Partition) -> None:
@@ -245,7 +245,7 @@ class WaitingFetch(Deferred):
     def _on_free(self, share_partition: SharePartition) -> None:
         self._woken[share_partition] = None
         if self._reading is None:
-            # Not at once: the caller is in the middle of a change.
+            # Read in the next event-loop iteration, because the caller is still changing the partition's state.
             self._reading = self._loop.call_soon(self._read_woken)
 
     def _read_woken(self) -> None:

@@ -12,7 +12,8 @@ from millstream.broker.share_partitions.log_reader import READ_BYTES, UNPACKED_B
 from millstream.broker.share_partitions.record_ranges import Span, record_count, without
 from millstream.protocol.records import iterate_batches, read_outlines, read_record_block
 
-# Each hole divides the state of a share partition, and its members pay for each part at every fetch.
+# The maximum number of holes that one search returns. Each hole splits a range in the state of the share partition,
+# and more ranges make every fetch slower.
 HOLES_MAX = 2000
 
 

@@ -1,4 +1,4 @@
-"""Counts the jobs of a share group for people who ask, whether or not members read them.
+"""Counts the jobs of a share group on request, whether or not the group has members.
 
 `DeliveryDelays` reads due times only while members fetch, and only as far as they need. This module reads the others,
 and changes no state. It remembers what it has read for a while, because a page of the console asks again and again.
@@ -30,7 +30,7 @@ from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import iterate_batches
 from millstream.wal import StorageError
 
-# How long one request reads. The next one continues. Other nodes wait twice as long for the answer.
+# How long one count may take. The next count continues where it stopped. Other nodes wait twice as long for the answer.
 READ_MS = 1000
 # Reads of the log before the jobs are counted again.
 READS_AT_ONCE = 8
@@ -87,7 +87,7 @@ class JobCounter:
     async def _stored_locks(
         self, group_id: str, partitions: dict[SharePartitionId, Partition], config: GroupConfig
     ) -> dict[SharePartitionId, RecordLocks]:
-        """What the next member would find in the partitions that no member reads."""
+        """Ask the share coordinator for the stored state of the share partitions that no member reads."""
         unread = {identity: each for identity, each in partitions.items() if self._loaded(identity) is None}
         if not unread:
             return {}
@@ -187,7 +187,7 @@ class _DueTimes:
         self._log.close()
 
     async def within(self, wanted: Sequence[Span], now_ms: int) -> _Known:
-        """Forgets the other offsets, and the jobs that are due."""
+        """Return what is known about the offsets in `wanted`. Forgets all other offsets, and the jobs that are due."""
         known = await in_worker(_known, wanted, list(self._read), list(self._delayed), now_ms)
         self._read, self._delayed = known.read, known.delayed
         return known

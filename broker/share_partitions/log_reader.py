@@ -30,7 +30,7 @@ from millstream.protocol.records import (
 
 # The size of one read. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
-# Batches of producers unpack to less. See handlers/produce.
+# The most bytes that one batch may decompress to here. For the limits of Produce, see handlers/produce.
 UNPACKED_BYTES_MAX = 256 * 1024 * 1024
 # The timestamp of records that a producer wrote without one. It also stands for no limit.
 NO_TIMESTAMP = -1

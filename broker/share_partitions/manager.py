@@ -127,7 +127,7 @@ class SharePartitionManager:
         return self._share_partitions.records_in_backoff()
 
     async def write_dead_letters(self, group_id: str, partitions: Collection[TopicIdPartition]) -> None:
-        """Continue to write those that the former leaders of these partitions have left, also without members."""
+        """Write the dead letters that former leaders of these partitions left unwritten, even without members."""
         for share_partition in await self._share_partitions.load(group_id, self._led(partitions)):
             if not self._members.sessions.has_group(group_id):
                 share_partition.close_when_unused()
@@ -135,7 +135,7 @@ class SharePartitionManager:
     async def count_jobs(
         self, group_id: str, partitions: Collection[TopicIdPartition]
     ) -> Mapping[SharePartitionId, Jobs]:
-        """Like `jobs`, but also those that no member has reached. It takes up to 1.5 seconds."""
+        """Like `jobs`, but also counts the jobs that no fetch has reached yet. It takes up to 1.5 seconds."""
         table = self._share_partitions
         self.deletions.watch(group_id, partitions)
         await self.deletions.check_now(group_id)
@@ -146,7 +146,7 @@ class SharePartitionManager:
         return [each for each in found if each is not None and each.check_leader() is ErrorCode.NONE]
 
     def pass_time(self, ms: int) -> None:
-        """For tests: let time pass for the records that exist."""
+        """For tests: make the locks, backoffs and delays of existing records end `ms` earlier."""
         self._share_partitions.pass_time(ms)
 
     # Errors of a whole request are raised as KafkaError.

@@ -22,8 +22,9 @@ from millstream.broker.config.group_configs import GroupConfig
 
 logger = logging.getLogger(__name__)
 
-# A member whose locks expire keeps this part of its records.
+# When locks of a member expire, its new limit is their number divided by this.
 FRACTION = 4
+# The initial limit of a member that uses librdkafka.
 FIRST_RECORDS = 10
 # librdkafka and the clients that are built on it, by the name of their software. They use v1 of ShareFetch, which can
 # neither limit a delivery nor renew a lock.
@@ -54,12 +55,12 @@ class MemberLimits:
         return min(lowered.records, of_group or lowered.records)
 
     def joined(self, group_id: str, member_id: str, config: GroupConfig, software_name: str) -> None:
-        """The member has begun a session, and cannot renew locks. Other clients get their records as from Kafka."""
+        """Called when a member that cannot renew locks begins a session. Only librdkafka clients get a low limit."""
         if software_name.startswith(_LIBRDKAFKA) and not config.share_member_max_record_locks:
             self._lowered.setdefault((group_id, member_id), _Lowered(FIRST_RECORDS))
 
     def expired(self, group_id: str, member_id: str, count: int) -> None:
-        """So many locks of the member have expired together."""
+        """Lower the limit of a member, because `count` of its locks have expired together."""
         records = max(1, count // FRACTION)
         if (before := self._lowered.get((group_id, member_id))) is not None:
             records = min(records, before.records)
@@ -74,18 +75,18 @@ class MemberLimits:
         self._lowered[group_id, member_id] = _Lowered(records, has_expired=True)
 
     def filled(self, group_id: str, member_id: str, count: int, now_ms: int) -> None:
-        """The member has received as many records as it may hold, or has asked for. It has `count` now."""
+        """Note when a fetch gave the member all the records that it asked for or may hold. It now holds `count`."""
         if (lowered := self._lowered.get((group_id, member_id))) is not None:
             lowered.filled = now_ms, count
 
     def emptied(self, group_id: str, member_id: str, config: GroupConfig, now_ms: int) -> None:
-        """The member holds no records, and asks for more."""
+        """Called when a member that holds no records fetches. Adapts its limit to how fast it finished them."""
         lowered = self._lowered.get((group_id, member_id))
         if lowered is None or lowered.filled is None:
             return
         (filled_at_ms, count), lowered.filled = lowered.filled, None
         in_time = count * config.share_record_lock_duration_ms // (2 * max(1, now_ms - filled_at_ms))
-        # A member that needs long for any number of records must not end with one at a time.
+        # Slowness alone never lowers the limit below FIRST_RECORDS: the member may take as long for one as for many.
         lowered.records = min(max(in_time, min(lowered.records, FIRST_RECORDS)), 2 * lowered.records)
         if lowered.records >= config.share_partition_max_record_locks:
             self.forget(group_id, member_id)

@@ -48,7 +48,7 @@ _STATE_AFTER = {
 }
 # Records that were released this often are delivered in small groups, because one of them may crash its consumers.
 SUSPECT_COUNT_MIN = 2
-# Ranges that one fetch acquires. Records that were released one by one are such ranges.
+# The maximum number of offset ranges that one fetch acquires. Records released one by one can each be a range.
 RANGES_MAX = 500
 
 
@@ -71,7 +71,7 @@ class Acknowledgement(NamedTuple):
 
 
 class Reason(StrEnum):
-    """Why a record is a dead letter. The first two are Kafka's words."""
+    """Why a record is a dead letter. The first two messages are the same as in Kafka."""
 
     REJECTED = "Offset rejected by client."
     DELIVERED_TOO_OFTEN = "Offset delivery count exceeded the threshold."
@@ -182,7 +182,7 @@ class RecordLocks:
     # --- acquiring ---------------------------------------------------------------------------------------------
 
     def may_grow(self, config: GroupConfig) -> bool:
-        """Whether records after `end_offset` can be acquired. With delays, there are none, see `add_new`."""
+        """Whether records after `end_offset` can be acquired. Never with delays, see `add_new`."""
         return self.delayed is None and self.end_offset - self.start_offset < config.share_partition_max_record_locks
 
     def acquire(
@@ -265,7 +265,7 @@ class RecordLocks:
             self._extend_to(min(batches[-1].last + 1, self.start_offset + config.share_partition_max_record_locks))
 
     def _drop_untouched(self) -> None:
-        """New records that nobody acquired need no state."""
+        """Move `end_offset` back over the last records if they were never acquired, because they need no state."""
         while self.delayed is None and (records := self._ranges.last) is not None:
             if not records.is_free or records.delivery_count or records.last + 1 < self.end_offset:
                 break
@@ -362,13 +362,13 @@ class RecordLocks:
         return bool(ended)
 
     def pass_time(self, ms: int) -> None:
-        """Locks and backoffs end earlier."""
+        """For tests: make all locks and backoffs end `ms` earlier."""
         for records in self._ranges:
             if records.deadline_ms:
                 records.deadline_ms = max(1, records.deadline_ms - ms)
 
     def release(self, member_id: str, config: GroupConfig) -> tuple[StateBatch, ...]:
-        """Release all records of a member that is gone. Others can get them at once: it may not have looked at them.
+        """Release all records of a member that is gone. There is no backoff, because it may not have tried them.
 
         Returns what to store. The change takes effect at once."""
         return self._release([each for each in self._locked() if each.member_id == member_id], config)
@@ -396,7 +396,7 @@ class RecordLocks:
         return merge(changed)
 
     def bury(self, dead: Iterable[DeadRecords]) -> tuple[StateBatch, ...]:
-        """The dead letters of these records are written. Returns what to store. The change takes effect at once."""
+        """Archive records whose dead letters are written. Returns what to store. The change takes effect at once."""
         changed = []
         for first, last, _, _ in dead:
             for records in self._ranges.select(Span(first, last)):
@@ -409,7 +409,7 @@ class RecordLocks:
     # --- the borders -------------------------------------------------------------------------------------------
 
     def drop_before(self, offset: int) -> tuple[StateBatch, ...]:
-        """The log now begins at `offset`. Dead letters, and records that members have, keep their state.
+        """Archive the available records before `offset`, the new log start. ACQUIRED and ARCHIVING ones are kept.
 
         Returns the records that are lost, which should be stored. The change takes effect at once."""
         if offset <= self.start_offset:
@@ -423,7 +423,7 @@ class RecordLocks:
         return merge([_state_batch(records, RecordState.ARCHIVED) for records in lost])
 
     def drop_holes(self, holes: Sequence[Span]) -> tuple[StateBatch, ...]:
-        """Compaction has removed these records, which are sorted. Like `drop_before`."""
+        """Archive the free records in the sorted `holes`, which compaction has removed. Returns what to store."""
         self._extend_to(holes[-1].last + 1)
         lost = self.archive(holes, RecordState.ARCHIVED)
         self._move_start()
@@ -439,7 +439,7 @@ class RecordLocks:
             self.end_offset = end_offset
 
     def _move_start(self) -> None:
-        """The first unfinished record is the start."""
+        """Set `start_offset` to the first unfinished record."""
         self.start_offset = self._ranges.first_offset(self.end_offset)
         if self.delayed is not None:
             self.start_offset = min(self.start_offset, self.delayed.start_offset(self.end_offset))
@@ -464,24 +464,24 @@ class RecordLocks:
         return [each for each in in_log if each.first <= each.last]
 
     def add_new(self, end_offset: int) -> None:
-        """The log now ends at `end_offset`. It is not known when the new records are due."""
+        """With delays, add the new records before `end_offset` as unchecked: their due times are not read yet."""
         if self.delayed is not None and end_offset > self.end_offset:
             self.delayed.add_unchecked(Span(self.end_offset, end_offset - 1))
             self.end_offset = end_offset
 
     def room(self, config: GroupConfig) -> int:
-        """How many records may become due. Delayed ones do not count, so others can overtake them."""
+        """How many more records fit under the limit of locks. Delayed ones do not count, so others overtake them."""
         return max(0, config.share_partition_max_record_locks - self._ranges.unfinished_count)
 
     def add_due(self, spans: Iterable[Span]) -> None:
-        """These records were delayed or unchecked, and can be acquired now."""
+        """Make records available that were delayed, or whose due time was unknown."""
         for span in spans:
             self._ranges.add(RecordRange(span.first, span.last))
             self._ranges.join(span)
         self._move_start()
 
     def give_up(self, lost: Iterable[Span], *, with_letters: bool) -> tuple[StateBatch, ...]:
-        """These records were delayed or unchecked, and the log does not have them any more. Returns what to store."""
+        """Give up delayed or unchecked records that the log has deleted. Returns what to store."""
         state = RecordState.ARCHIVING if with_letters else RecordState.ARCHIVED
         given_up = [RecordRange(first, last, state) for first, last in lost]
         for records in given_up if with_letters else ():
@@ -496,7 +496,7 @@ class RecordLocks:
 
 
 def suspect_count(config: GroupConfig) -> int:
-    """Records that were released this often are delivered in small groups."""
+    """The delivery count from which records are suspected of crashing consumers, and delivered in small groups."""
     return max(SUSPECT_COUNT_MIN, (config.share_delivery_count_limit + 1) // 2)
 
 

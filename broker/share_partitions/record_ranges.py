@@ -17,7 +17,7 @@ from millstream.broker.share_coordinator.state_batches import RecordState, State
 
 FINISHED = (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
 
-# After the last offset.
+# Higher than any offset.
 _NOWHERE = 1 << 63
 
 
@@ -80,7 +80,7 @@ class RecordRanges:
     Ranges must not be added or removed during an iteration."""
 
     def __init__(self) -> None:
-        # Without those that will be finished when their result is stored.
+        # The number of records in all ranges, except those whose final state is being stored.
         self.unfinished_count = 0
         self._by_first: SortedDict[int, RecordRange] = SortedDict()
         # No record before this offset is free.

@@ -27,7 +27,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_fetch
 
 MEMBER_ID_LENGTH_MAX = 36
-# Acknowledgements of one request that are stored together.
+# How many partitions of one request store their acknowledgements at the same time.
 PARTITIONS_AT_ONCE = 50
 
 # The result for one partition. None if it was successful.
@@ -38,7 +38,7 @@ RENEW_MIN_VERSION = 2
 INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 EPOCH_MAX = 2**31 - 1
-# Limit for all sessions together. Clients can also name partitions that do not exist.
+# The maximum number of partitions in all sessions together. Clients can also name partitions that do not exist.
 PARTITIONS_MAX = 1_000_000
 # Sessions with at most so many partitions are not limited by PARTITIONS_MAX.
 PARTITIONS_FREE = 1000
@@ -236,7 +236,7 @@ class ShareMembers:
 
     def _session_ended(self, session: ShareSession) -> None:
         """Release the member's records, also those of partitions that it does not read any more."""
-        # At once, because the next session of the member must not lose its records.
+        # Release now, not in the task below: a later release could take records from the member's next session.
         for share_partition in self._partitions.of_group(session.group_id):
             share_partition.release(session.member_id)
         self._partitions.member_limits.forget(session.group_id, session.member_id)

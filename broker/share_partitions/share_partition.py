@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# How much is read for each job that is due, at least its batch.
+# With delays, a fetch reads this many bytes per due job, but always at least one whole batch.
 DUE_RECORD_BYTES = 1024
 
 
@@ -88,7 +88,9 @@ class Fetched:
 
 
 class SharePartition:
-    """Loaded from the share coordinator. `on_closed` is called if it ends by itself: it must be loaded again."""
+    """Delivers the records of one partition to one share group. Its state is loaded from the share coordinator.
+
+    `on_closed` is called when it closes. The next request then needs a new instance."""
 
     def __init__(
         self,
@@ -114,7 +116,7 @@ class SharePartition:
         self.leader_epoch = leader_epoch
         # Done when the state is loaded, or when this has failed.
         self.loaded: asyncio.Future[None] = loop.create_future()
-        # Why it cannot be used. Its state is loaded again for the next request.
+        # The error that closed this share partition, or NONE while it is open.
         self.error = ErrorCode.NONE
         self._config = config
         self._clock = clock
@@ -131,7 +133,7 @@ class SharePartition:
         self._skipped = skipped
         self._log = LogReader(partition, remote_records, on_read=self._notify, loop=loop)
         self._unlocks_at_ms = 0
-        # If the group delays jobs.
+        # Set only while the group has `share.delivery.delay.enable`.
         self._delays: DeliveryDelays | None = None
         self._waiting: dict[Callable[[SharePartition], None], None] = {}
         self._dead_letters = DeadLetters(
@@ -248,7 +250,7 @@ class SharePartition:
             self._drop_deleted()
         while min(limits.records, limits.size_bytes, limits.ranges) > 0 and self._has_more(config):
             if fetched.acquired and self._locks.is_next_suspect(config):
-                break  # They are delivered alone, so the next request gets them.
+                break  # The next records may crash their consumer, so they get a response of their own.
             try:
                 if not self._acquire_next(member_id, limits, config, fetched):
                     break
@@ -291,7 +293,7 @@ class SharePartition:
         if found.expired:
             expired = self._locks.expire_records(found.expired, found.batches, config)
             if expired:
-                # There may be many. Waiting members are notified when these are stored, and then continue.
+                # Stop here, because many more may be too old. Waiting fetches continue when this change is stored.
                 self.stored.begin(self._give_up(expired))
                 return False
         acquired, archived = self._locks.acquire(
@@ -327,7 +329,7 @@ class SharePartition:
                 self._delays.end()
                 self._delays = None
         elif self._delays is None:
-            # Few groups need it.
+            # Imported late, because few groups delay jobs.
             from millstream.broker.share_partitions.delivery_delays import DeliveryDelays
 
             self._delays = DeliveryDelays(
@@ -373,7 +375,7 @@ class SharePartition:
         try:
             change = await self._slices.run(self._locks.acknowledge(member_id, acknowledgements, config, now_ms))
         finally:
-            # Locks that expired in the meantime had no timer, and they are valid again after an error.
+            # The timer ignores locks whose acknowledgement is in progress. After an error they need it again.
             self._schedule_unlocking()
         if change.batches:
             # Not cancelled with the request, because the change must be completed or undone.
@@ -413,7 +415,7 @@ class SharePartition:
     async def give_up_deleted(self, holes: Holes) -> bool:
         """Report the jobs before the start of the log and in `holes`, and store that they are finished.
 
-        Returns whether that is done. Members keep their jobs, so it must be repeated for those that they release."""
+        Returns False if the call must be repeated: a write failed, or members still hold some of the deleted jobs."""
         if self.error is not ErrorCode.NONE or self.partition.check_leader(self.leader_epoch) is not ErrorCode.NONE:
             return False
         config, log_start_offset = self._config(), self.partition.log_start_offset
@@ -430,7 +432,8 @@ class SharePartition:
         if self.error is ErrorCode.NONE and self.stored.start_offset < self._locks.start_offset:
             # The change could not be stored, or all deleted records were finished.
             await self.stored.begin(self._store(()))
-        # The start does not show a failure: it stays before holes, and before records that wait for their dead letter.
+        # Failures are detected by counting failed writes. The stored start offset cannot show them, because it can stay
+        # before holes and before records that wait for their dead letter.
         return self.error is ErrorCode.NONE and self.stored.failed_write_count == failed_before and not is_in_work
 
     def _drop_deleted(self) -> None:
@@ -537,7 +540,7 @@ class SharePartition:
         return code
 
     async def _find_dead(self, dead: Sequence[DeadRecords]) -> ErrorCode:
-        """Close if the stored state does not have these dead records: it belongs to a new group."""
+        """Check that `dead` is ARCHIVING in the stored state. If not, the group was created again, so close."""
         code = await self.stored.find_dead(dead)
         if code in FENCED or code in WITHOUT_STATE:
             self.close(error_for_clients(code))

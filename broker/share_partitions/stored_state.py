@@ -61,7 +61,9 @@ class StoredState:
         return self.start_offset != NO_START_OFFSET
 
     def is_replaced(self, summary: ShareSummary, *, had_start: bool) -> bool:
-        """Whether the stored state does not continue this one. `had_start` is `has_start` before `summary`."""
+        """Whether `summary` shows that the coordinator's state was reset or created again since it was loaded.
+
+        `had_start` is the value of `has_start` before the summary was requested."""
         is_new = had_start and summary.start_offset == NO_START_OFFSET
         return summary.error is ErrorCode.NONE and (is_new or summary.state_epoch != self._epoch)
 
@@ -99,7 +101,9 @@ class StoredState:
     # --- changes in progress -----------------------------------------------------------------------------------
 
     def begin(self, change: Coroutine[Any, Any, ErrorCode]) -> asyncio.Task[ErrorCode]:
-        """Store a change. If it has taken effect already and this fails, the next leader repeats the change."""
+        """Run `change`, a write to the coordinator, as a task that `settled` waits for.
+
+        If the write fails for a change that has already taken effect here, the next leader repeats the change."""
         task = self._loop.create_task(change)
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)

@@ -24,7 +24,7 @@ from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.share_group_state import ReadShareGroupStateResponsePartitionResult
 
-# New share partitions whose start is stored together.
+# How many new share partitions store their start offset at the same time.
 PARTITIONS_AT_ONCE = 50
 # How many share partitions may store a release at once. A leaving member may hold records in thousands of them.
 RELEASES_AT_ONCE = 50
@@ -100,7 +100,7 @@ class SharePartitionTable:
             identity = SharePartitionId(group_id, partition.topic_id, partition.index)
             found = self._by_id.get(identity)
             if found is not None and found.is_unused:
-                # Its group may have been deleted and created again.
+                # Load it again: while it had no members, its group may have been deleted and created again.
                 found.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 found = None
             if found is None:
@@ -141,8 +141,8 @@ class SharePartitionTable:
         stored = await self._states.read(
             group_id, {topic_partition: each.leader_epoch for topic_partition, each in by_partition.items()}
         )
-        # All of them choose where they begin before the first one is stored: a group that begins at the end of its
-        # partitions skips what is written in the meantime.
+        # Choose all start offsets before storing any. Otherwise, a group that begins at the end of its partitions
+        # would skip the records that are produced while the first offsets are being stored.
         await self._slices.run(_load_all(by_partition, stored))
         unstored = [each for each in missing if not each.loaded.done()]
         for start in range(0, len(unstored), PARTITIONS_AT_ONCE):
@@ -157,7 +157,7 @@ class SharePartitionTable:
             self._by_partition.pop(share_partition.partition, None)
 
     async def load(self, group_id: str, partitions: Iterable[Partition]) -> list[SharePartition]:
-        """Load those that are not here. They write the dead letters that their former leader has left."""
+        """Load and return the share partitions that are not open yet. Each resumes its unwritten dead letters."""
         missing = [
             each for each in partitions if self.find(SharePartitionId(group_id, each.topic_id, each.index)) is None
         ]
@@ -167,7 +167,7 @@ class SharePartitionTable:
         return opened
 
     def leadership_changed(self, partition: Partition, leader_epoch: int | None) -> None:
-        """This node leads `partition` at another epoch, or not any more."""
+        """Close the share partitions of `partition` from other leader epochs. None means this node is not leader."""
         for share_partition in tuple(self._by_partition.get(partition, ())):
             if share_partition.leader_epoch != leader_epoch:
                 share_partition.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -191,7 +191,7 @@ class SharePartitionTable:
             share_partition.pass_time(ms)
 
     def close_group(self, group_id: str) -> None:
-        """No member reads here any more. The group's state may be changed or deleted before the next one comes."""
+        """Close the share partitions of a group after its last session here: its stored state may now be reset."""
         for share_partition in self.of_group(group_id):
             share_partition.close_when_unused()
 

@@ -32,9 +32,9 @@ logger = logging.getLogger(__name__)
 OWN_SOFTWARE = "millstream"
 # How soon a request that is held notices that its rule was removed.
 HELD_CHECK_S = 0.05
-# Requests that are held at the same time. Above it, the connection is closed.
+# How many requests the rules may hold back at the same time. The connection of any further one is closed.
 HELD_MAX = 10_000
-# Fields of requests with the topics, and of their elements with the topic's name.
+# The names that different requests use for their list of topics.
 TOPIC_LISTS = ("topic_data", "topics", "v3_and_below_topics", "topic_names")
 SESSIONLESS, FULL = -1, 0  # session epochs of Fetch (KIP-227)
 
@@ -175,7 +175,7 @@ async def _refuse(rule: FaultRule, serve: Serve, api: Api, services: Any, contex
     if not rule.served:
         setattr(request, field, others)
     if api.key is ApiKey.FETCH:
-        request.min_bytes = 0  # the client learns of the error at once
+        request.min_bytes = 0  # do not wait for records, so that the client gets the error at once
     response = await serve(request)
     served = [each for each in getattr(response, answers) if not _is_topic(each, rule.topic or "", services)]
     setattr(response, answers, served + getattr(refused, answers))

@@ -14,7 +14,7 @@ from millstream.protocol.fields import ArrayOf, Schema, StructOf
 from millstream.protocol.schema import Struct
 
 ERROR_FIELDS = ("error_code", "partition_error_code")
-# Fields that identify an element. Requests and responses use different names for the same.
+# The fields that identify an element, such as a topic. Each tuple has the names that messages use for one such field.
 TEXTS = (
     ("name", "topic", "group_id", "key", "transactional_id", "user", "feature"),
     ("resource_name",),
@@ -27,7 +27,7 @@ def refusal(api: Api, request: Any, error: ErrorCode, version: int) -> Any:
     """The response that reports `error` for everything in `request`."""
     response = api.response()
     if api.key is ApiKey.FETCH:
-        # The error of the whole response is only about the fetch session.
+        # In Fetch, the top-level error code is only for session errors, so set the error in each partition.
         _refuse_elements(response, request, error, version)
     else:
         _refuse(response, request, error, version)
@@ -60,7 +60,7 @@ def _refused(kind: type[Any], asked: object, error: ErrorCode, version: int) -> 
         if isinstance(asked, Struct):
             value = next((getattr(asked, name) for name in names if hasattr(asked, name)), None)
         elif names == (TEXTS if isinstance(asked, str) else NUMBERS)[0]:
-            value = asked  # a list of names or of partitions
+            value = asked  # the request lists plain names or partition indexes, not structs
         if own is not None and value is not None:
             setattr(answer, own, value)
     if hasattr(answer, "records"):

@@ -195,7 +195,7 @@ class FaultRules:
         file = os.open(self._path(rule_id, "count"), os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
         try:
             os.write(file, b".")
-            # The position is behind the byte that was appended here, whatever other nodes append.
+            # With O_APPEND, the position is just after this call's byte, even if other nodes append too.
             return os.lseek(file, 0, os.SEEK_CUR)
         finally:
             os.close(file)

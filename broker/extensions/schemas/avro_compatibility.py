@@ -18,7 +18,7 @@ _PROMOTIONS = {
     "bytes": {"string"},
     "string": {"bytes"},
 }
-# A type that is used in many places has its problems in each of them.
+# A comparison gives up after this many problems. They can multiply, because a type's problems count at each use of it.
 PROBLEMS_MAX = 100_000
 _Path = tuple[str, ...]
 
@@ -47,7 +47,8 @@ def avro_problems(reader: AvroType, writer: AvroType) -> list[AvroProblem]:
 
 class _Comparison:
     def __init__(self) -> None:
-        # By the identities of reader and writer. None while the pair is being compared: recursion is compatible.
+        # Cached results by the `id` of reader and writer. None marks a pair that is still being compared, so that a
+        # recursive reference to it counts as compatible.
         self._results: dict[tuple[int, int], list[AvroProblem] | None] = {}
         self._problem_count = 0
 

@@ -79,7 +79,10 @@ class _StoredForm:
 
 
 def _shown(schema: AvroType, stored: Any, named: list[AvroType] | None) -> Any:
-    """Branches that need their name get it, and are added to `named`. With None, no branch gets one."""
+    """Convert a value that fastavro has read to its JSON form.
+
+    An ambiguous value of a union gets the name of its branch, and that branch is added to `named`. If `named` is None,
+    no value gets a name."""
     match schema.kind:
         case "string" | "null" | "boolean":
             return stored

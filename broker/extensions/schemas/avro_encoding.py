@@ -22,11 +22,11 @@ from millstream.protocol.records.varint import encode_varint
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND = timedelta(microseconds=1)
-# What a value of this logical type is counted in, in microseconds.
+# Microseconds per unit, by the suffix of a logical type such as `timestamp-millis`.
 _UNITS = {"millis": 1000, "micros": 1}
-# JSON has no numbers for them.
+# Floats that are written as strings, because JSON has no numbers for them.
 _NOT_FINITE = ("NaN", "Infinity", "-Infinity")
-# The default context rounds to 28 digits.
+# A decimal context that never rounds. The default one rounds to 28 digits.
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 DURATION = struct.Struct("<III")
 DURATION_PARTS = ("months", "days", "milliseconds")
@@ -36,7 +36,7 @@ COMPARED_LEVELS_MAX = 6
 TEXT_IN_ERRORS_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
 
-# What to type for a value: by the kind of its type, and by the logical type of a number.
+# Hints for error messages on how to write a value: by the kind of its type, and by the logical type of a number.
 _FORMS = {
     "null": "null",
     "boolean": "true or false",
@@ -212,7 +212,7 @@ def _branches_to_try(schema: AvroType, value: Any) -> list[int]:
 
 
 def _change(kind: str, number: float) -> int:
-    """0 if this kind keeps the number, 1 if it makes a whole number a fraction, more if it rounds."""
+    """How much storing `number` as `kind` changes it: 0 not at all, 1 an integer becomes a float, 2 or 3 it rounds."""
     if kind not in ("float", "double") or number != number:
         return 0
     with suppress(OverflowError, InvalidOperation):
@@ -351,7 +351,7 @@ def _unfit(schema: AvroType, value: Any, place: str) -> ValueError:
 
 
 def _form(schema: AvroType) -> str:
-    """What to type for a value of this type."""
+    """A hint for an error message on how to write a value of this type."""
     logical = str(schema.properties.get("logicalType"))
     match schema.kind:
         case "int" | "long" if logical in _TIME_FORMS:

@@ -164,7 +164,7 @@ class _Reader:
                 if result.fields[-1].name in seen:
                     raise ValueError(f"record {name} has two fields named {result.fields[-1].name}")
                 seen.add(result.fields[-1].name)
-        # As in Java, a type may be repeated, but not a record.
+        # As in Java, an enum or fixed type may be defined again in the same way, but a record may not.
         is_equal = (former.kind, former.symbols, former.size, former.properties) == (
             (result.kind, result.symbols, result.size, result.properties)
         )

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# Many producers may start at the same time.
+# The limit of HTTP connections. It is high, because many producers may start and look up schemas at the same time.
 CONNECTIONS_MAX = 512
 BODY_BYTES_MAX = 2 * 1024 * 1024
 MEDIA_TYPES = ("application/vnd.schemaregistry.v1+json", "application/vnd.schemaregistry+json", "application/json")
@@ -100,7 +100,7 @@ class RegistryPort:
         return HttpResponse(answered.content, media_type, HTTPStatus(answered.status))
 
     def _may_be_copied(self, request: RegistryRequest) -> bool:
-        """Whether a mirror may not have copied this schema yet, although records with its id are here."""
+        """Whether this looks up a schema id in a cluster with mirrors, which may copy records before their schema."""
         return (
             request.method == "GET"
             and request.segments[:2] == ["schemas", "ids"]
@@ -112,7 +112,7 @@ class RegistryPort:
 
         from millstream.broker.client.mirrors import CopySchemas
 
-        with suppress(KafkaError):  # then the schema is not here
+        with suppress(KafkaError):  # if the copy fails, the client gets "schema not found"
             await self._services.mirrors(msgspec.json.encode(CopySchemas()))
 
     async def _refusal(self, request: HttpRequest, forwarded: RegistryRequest) -> RegistryError | None:
@@ -159,7 +159,7 @@ def server_metadata(path: str, cluster_id: str) -> Any:
 
 
 def with_registry(apis: Mapping[int, Api], registry: SchemaRegistry) -> dict[int, Api]:
-    """The APIs of a listener, and SchemaRegistry. With it, nodes forward requests to the leader of `_schemas`."""
+    """`apis` plus the private API with which nodes forward registry requests to the leader of `_schemas`."""
 
     async def handle(
         services: Services, context: RequestContext, request: SchemaRegistryRequest

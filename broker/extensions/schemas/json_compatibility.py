@@ -17,9 +17,9 @@ from millstream.broker.extensions.schemas.json_schema import JsonSchema, JsonTyp
 from millstream.broker.extensions.schemas.json_text import sorted_keys, write_json
 from millstream.broker.patterns import check_pattern_size
 
-# Comparisons of two parts of schemas. Combinations of combinations can need very many.
+# How many pairs of subschemas one check may compare. Nested allOf, anyOf and oneOf can need very many.
 COMPARISONS_MAX = 30_000
-# A type that is used in many places has its problems in each of them.
+# A comparison gives up after this many problems. They can multiply, because a type's problems count at each use of it.
 PROBLEMS_MAX = 100_000
 # Time limit for matching one pattern with one name.
 MATCHING_TIMEOUT_S = 1.0
@@ -42,7 +42,8 @@ class _Comparison:
     `old` is the schema of the writer, and `new` that of the reader. None stands for a missing schema."""
 
     def __init__(self) -> None:
-        # By the identities of both. None while they are being compared: recursion is compatible.
+        # Cached results by the `_identity` of the old and the new schema. None marks a pair that is still being
+        # compared, so that a recursive reference to it counts as compatible.
         self._results: dict[tuple[_Identity, _Identity], list[JsonProblem] | None] = {}
         self._problem_count = 0
 
@@ -78,7 +79,7 @@ class _Comparison:
         return [] if compare is None else compare(self, old, new)
 
     def _is_covered(self, old: JsonType, new: JsonType) -> bool:
-        """Whether one part of a combination is enough to make a schema compatible with it."""
+        """Whether only one side is an allOf, anyOf or oneOf, and one of its parts alone makes the two compatible."""
         if old.kind != "combined" and new.kind == "combined" and (new.criterion != "allOf" or len(new.parts) == 1):
             return any(not self.compare(old, each) for each in parts_of(new))
         if old.kind == "combined" and new.kind != "combined" and (old.criterion == "allOf" or len(old.parts) == 1):
@@ -320,7 +321,7 @@ def _arrays(comparison: _Comparison, old: JsonType, new: JsonType) -> list[JsonP
 
 
 def _items(node: Mapping[str, Any]) -> tuple[list[Any], Any, Any]:
-    """The schemas of the first items, the one of every item or None, and the one of all others."""
+    """The item schemas of an array: (one per leading position, one for all items or None, one for further items)."""
     if "prefixItems" in node:
         return node["prefixItems"], None, node.get("items", node.get("unevaluatedItems", True))
     others = node.get("additionalItems", node.get("unevaluatedItems", True))

@@ -24,7 +24,7 @@ from referencing import Registry, Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT7, DRAFT202012, specification_with
 
-# The address of a schema without an `$id`. Names may begin with `../`.
+# The base address of a schema without an `$id`. Its path is deep, so that references that begin with `../` resolve.
 _BASE = "http://schema.invalid/1/2/3/4/5/6/7/8/"
 _PARTS = {
     "additionalItems", "additionalProperties", "allOf", "anyOf", "contains", "else", "if", "items", "not", "oneOf",
@@ -59,7 +59,7 @@ def look_up(reference: str, scope: Any) -> tuple[Any, Any]:
     """The part that a reference means, and the scope inside it. Raises ValueError if there is none."""
     for wanted in (reference, unquote(reference), reference.replace("#/$defs/", "#/definitions/")):
         for base in ("", _BASE):
-            # The others are raised for addresses that are no URL, and for pointers into something else than a schema.
+            # The built-in exceptions come from addresses that are not URLs, and from pointers into non-schemas.
             with suppress(Unresolvable, ValueError, TypeError, AttributeError):
                 return _find(urljoin(base, wanted), scope)
     raise ValueError(f"the reference {reference!r} cannot be resolved")

@@ -29,7 +29,7 @@ _KEYWORDS = {
     },
     "number": {"minimum", "maximum", "minimumExclusive", "exclusiveMinimum", "exclusiveMaximum", "multipleOf"},
 }  # fmt: skip
-# Patterns that are valid in JavaScript may not be valid in Python.
+# Turns off format checks when a schema is validated: its patterns are JavaScript's, which Python may refuse.
 _NO_FORMATS = FormatChecker(())
 _EMPTY: Mapping[str, Any] = {}
 _CRITERIA = ("allOf", "anyOf", "oneOf")

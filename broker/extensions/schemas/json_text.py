@@ -16,7 +16,7 @@ from typing import Any
 # Jackson writes control characters in upper case, such as \u001F.
 _CONTROLS = {code: f"\\u{code:04X}" for code in range(0x20) if chr(code) not in "\b\t\n\f\r"}
 
-# What has no end goes on to the end of the text, so that each character is only read once.
+# An unterminated string or comment matches up to the end of the text, so that each character is read only once.
 _STRING_OR_COMMENT = re.compile(r"""(?P<string>"(?:[^"\\]+|\\.)*"?)|//[^\r\n]*|/\*.*?(?:\*/|\Z)""", re.DOTALL)
 
 

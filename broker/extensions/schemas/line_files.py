@@ -16,10 +16,10 @@ from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.config.text_files import marked_encoding
 
 CHUNK_BYTES = 256 * 1024
-# Longer lines are compared with the caller's limit.
+# `read_lines` asks for the caller's size limit only when a line is longer than this.
 USUAL_LINE_BYTES_MAX = 1024 * 1024
 LINE_BYTES_MAX = 1 << 30
-# How other files begin. Their lines would be meaningless records.
+# The first bytes of binary formats that are refused, because their lines would be meaningless records.
 _NO_TEXT = {
     b"\x1f\x8b\x08": "compressed with gzip: unpack it first, as with zcat",
     b"\x28\xb5\x2f\xfd": "compressed with zstd: unpack it first, as with zstdcat",
@@ -70,7 +70,7 @@ def read_lines(
 
 
 def _without_mark(descriptor: int) -> Iterator[tuple[bytes, int]]:
-    """The data as UTF-8 or as it is, and the number of bytes read for it."""
+    """Yield (chunk, bytes read) for a file, without its byte order mark. UTF-16 is converted to UTF-8."""
     data = os.read(descriptor, CHUNK_BYTES)
     for beginning, kind in _NO_TEXT.items():
         if data.startswith(beginning):

@@ -23,8 +23,8 @@ JSON, PROTOBUF = "JSON", "PROTOBUF"
 # The modules that a type needs.
 _MODULES = {AVRO: (), JSON: ("jsonschema",), PROTOBUF: ("google.protobuf", "grpc_tools")}
 _FIELD_NUMBER = re.compile(r"\b(\w+)\s*=\s*(-?\d+)")
-# Parsed schemas that are kept, because producers ask for the same ones again at each start, and the longest text. The
-# model of a schema takes many times the memory of its text.
+# Limits of the cache of parsed schemas: their number, and the length of each text. Producers ask for the same schemas
+# at each start, but a parsed schema takes many times the memory of its text.
 CACHE_MAX = 100
 CACHED_TEXT_MAX = 32 * 1024
 REFERENCES_MAX = 1000
@@ -65,7 +65,7 @@ def supported_types() -> list[str]:
 def _is_installed(module: str) -> bool:
     try:
         return find_spec(module) is not None
-    except ModuleNotFoundError:  # its parent is missing
+    except ModuleNotFoundError:  # the parent package of a dotted name is missing
         return False
 
 
@@ -76,7 +76,7 @@ def parse(state: RegistryState, schema: StoredSchema, *, is_new: bool = False, n
     references: dict[str, str] = {}
     _collect(state, schema, references, may_be_deleted=not is_new)
     if schema.type == PROTOBUF:
-        # protoc always does the same checks. With equal arguments, it runs once.
+        # These flags do not affect Protobuf. Clearing them lets all calls share a cache entry, so protoc runs once.
         is_new = normalize = False
     parser = parse_text if len(schema.text) <= CACHED_TEXT_MAX else parse_text.__wrapped__
     return parser(schema.type, schema.text, tuple(references.items()), is_new, normalize)
@@ -134,7 +134,7 @@ def is_same(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, no
     if one.type != stored.type:
         return False
     if one.type == PROTOBUF and field_numbers(one.text) != field_numbers(stored.text):
-        return False  # without running protoc for each version of a subject
+        return False  # a cheap check that avoids running protoc for each version of a subject
     try:
         other = parse(state, stored, normalize=normalize)
     except RegistryError:

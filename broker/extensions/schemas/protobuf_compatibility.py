@@ -13,12 +13,12 @@ from google.protobuf.descriptor_pb2 import FieldDescriptorProto as Field
 
 from millstream.broker.extensions.schemas.protobuf_schema import ProtobufSchema
 
-# An imported message with problems is compared again for each field that uses it.
+# The limit of comparisons in one check. An incompatible imported message is compared again for each field that uses it.
 COMPARISONS_MAX = 100_000
 # A problem: its name, and the path to it in the schema.
 ProtobufProblem = tuple[str, str]
 
-# Types that a reader can exchange for each other.
+# Groups of scalar types. A field may change its type within a group and stay compatible.
 _NUMBER, _TEXT = "number", "text"
 _SCALARS = {
     **dict.fromkeys(
@@ -135,7 +135,7 @@ class _Comparison:
         if self.old.local_name(old) != self.new.local_name(new):
             yield "FIELD_NAMED_TYPE_CHANGED", path
         elif not (self.old.is_own(old) and self.new.is_own(new)) and (old, new) not in self.passed:
-            # The schema's own messages are compared anyway.
+            # Only imported messages are compared here. Those that the schema defines are compared by name elsewhere.
             self.passed.add((old, new))
             problems = list(self.message(self.old.messages[old], self.new.messages[new], path))
             if problems:
@@ -169,7 +169,7 @@ def _new_exclusions(old: Any, new: Any, before: Mapping[int, Any], path: str) ->
 def _removed(message: Any, each: Any, now: Mapping[int, Any], path: str) -> Iterator[ProtobufProblem]:
     name = _oneof(message, each)
     if name:
-        # Without its whole oneof, a field may be removed.
+        # Removing a field of a oneof is only compatible if all fields of that oneof are removed.
         if any(other.number in now for other in message.field if _oneof(message, other) == name):
             yield "ONEOF_FIELD_REMOVED", f"{path}/{name}/{each.number}"
     elif each.label == Field.LABEL_REQUIRED:

@@ -9,7 +9,7 @@ from typing import Any
 from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-# The number of the extension, and its name by the class of the options.
+# The field number of Confluent's option, and its name in each class of options.
 META = 1088
 META_NAMES = {
     "FileOptions": "file_meta",
@@ -18,7 +18,7 @@ META_NAMES = {
     "EnumOptions": "enum_meta",
     "EnumValueOptions": "enum_value_meta",
 }
-# By number: the name of a text, or the names within a message.
+# The fields of the option by number: the name of a string field, or the names for a nested message.
 _PARTS: Mapping[int, Any] = {
     1: "doc",
     2: ("params", {1: "key", 2: "value"}),

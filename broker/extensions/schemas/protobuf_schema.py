@@ -40,7 +40,8 @@ _TOKEN = re.compile(
     r"""\.?\d[\w.]*(?:(?<=[eE])[+-]\d+)?|\.?[\w.]+|.""",
     re.DOTALL,
 )
-# Statements are separated by an empty line where the group changes. Others belong to fields.
+# For formatting, statements are grouped by their first word, with an empty line wherever the group changes. Unlisted
+# ones are in the group _DEFINITIONS in a file, and _FIELDS in a message.
 _FILE_GROUPS = {"syntax": 0, "edition": 0, "package": 0, "import": 1, "option": 2, "extend": 4, "service": 5}
 _MESSAGE_GROUPS = {
     "reserved": 0, "option": 1, "oneof": 3, "extensions": 5, "extend": 6, "message": 7, "enum": 7
@@ -166,7 +167,7 @@ def _group(kind: str, first: str) -> int:
 def _statements(text: str) -> Iterator[list[str]]:
     """The tokens up to each semicolon or brace. Braces in the values of options do not end a statement.
 
-    Raises ValueError for a comment or a string without an end. Each later one would be searched to the end again."""
+    Raises ValueError at the first unterminated comment or string, because going on could take quadratic time."""
     tokens: list[str] = []
     depth = 0
     for match in _TOKEN.finditer(text):

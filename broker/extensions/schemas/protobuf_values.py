@@ -31,17 +31,18 @@ TYPE = "@type"
 BUILT_IN_FILES_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
 _GOOGLE_FILE = re.compile(r"google/(protobuf|type)/([a-z_]+)\.proto")
-# An Any can contain their types although the schema does not import them.
+# Well-known files whose types an Any can contain, even if the schema does not import them.
 _IN_ANY = [f"google/protobuf/{name}.proto" for name in ("duration", "empty", "struct", "timestamp", "wrappers")]
 _ANY = frozenset({"google.protobuf.Any"})
 _LIMITED = frozenset({"google.protobuf.Timestamp", "google.protobuf.Duration", "google.protobuf.FieldMask"})
-# The types that are ordinary messages, in the order in which reading and writing try them.
+# Each form is a set of well-known types to treat as ordinary messages, without their special JSON mapping. Reading and
+# writing try the forms in this order.
 _FORMS = (frozenset[str](), _ANY, _LIMITED, _ANY | _LIMITED)
 _JSON_ERRORS = (json_format.Error, DecodeError, TypeError, ValueError, OverflowError)
 # The largest float as the mapping prints it. That is a little too large for the same package to read it as a number.
 _FLOAT_MAX = 3.4028235e38
 
-# The index of a message in the file, then in each message around it.
+# The path to a message type: the index of a top-level message in the file, then one index for each level of nesting.
 Place = tuple[int, ...]
 
 
@@ -102,7 +103,7 @@ class ProtobufValues:
         raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
 
     def write(self, value: Any) -> tuple[bytes, bytes]:
-        """The place of the message, and its bytes. Raises ValueError."""
+        """Encode a JSON value. Returns the encoded `Place` of its message type, and its bytes. Raises ValueError."""
         if not isinstance(value, dict):
             raise ValueError("a message is an object")
         fields = _exact(value)
@@ -118,7 +119,7 @@ class ProtobufValues:
                 return _place_bytes(message.place), bytes(parsed.SerializeToString(deterministic=True))
             except (*_JSON_ERRORS, EncodeError) as error:
                 failures.append(str(error))
-            # The package does not check these cases, and fails while it uses them.
+            # `json_format` raises these instead of its own error for a malformed Any or name.
             except (AttributeError, KeyError):
                 failures.append(f'an Any needs a text in "{TYPE}", and "value" for a type of google.protobuf')
             except SystemError:
@@ -131,8 +132,8 @@ class ProtobufValues:
         return own.name == other.name
 
     def _take_message(self, fields: dict[str, Any]) -> _Message | None:
-        """The message of a value. Removes its name from the fields."""
-        # A field can have this name in JSON, too.
+        """The message type of a JSON value. Removes "@type" from `fields` if it names that type."""
+        # "@type" can also be the JSON name of an ordinary field.
         is_named = TYPE in fields and TYPE not in self._messages[0].names
         return self._named(fields.pop(TYPE)) if is_named else self._implied(fields)
 
@@ -163,7 +164,7 @@ class ProtobufValues:
             return False
 
     def _implied(self, value: Mapping[str, Any]) -> _Message | None:
-        """The message of a value that does not name one."""
+        """The message type of a value without "@type", chosen by the names of its fields."""
         names = {name for name in value if not name.startswith("[")}  # without extensions
         if names <= self._messages[0].names:
             return self._messages[0]
@@ -245,7 +246,7 @@ def _with_ordinary(file: Any, form: frozenset[str]) -> Any:
     for field in fields:
         if field.type_name:
             field.type_name = _renamed(field.type_name, form)
-    copy.ClearField("service")  # they can name these types, too
+    copy.ClearField("service")  # services could still refer to the old type names
     return copy
 
 
@@ -264,7 +265,7 @@ def _messages(descriptors: Iterable[Any], around: Place, around_in_text: Place) 
 
 
 def _is_complete(parsed: Any) -> bool:
-    """Whether its message has all fields of the data. Removes the others."""
+    """Whether a parsed message has no fields that its schema does not know. Removes any such fields."""
     size = len(parsed.SerializePartialToString())
     parsed.DiscardUnknownFields()
     return size == len(parsed.SerializePartialToString())
@@ -284,5 +285,5 @@ def _exact(value: Any) -> Any:
         number = Decimal(str(value))
         return int(number) if number == int(number) else value
     if isinstance(value, float) and abs(value) == _FLOAT_MAX:
-        return int(value)  # only floats are compared with the limit
+        return int(value)  # `json_format` refuses this float as too large, but accepts it as an int
     return value

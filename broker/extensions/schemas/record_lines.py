@@ -63,7 +63,9 @@ def line_parser(
     encoders: Encoders = NO_SCHEMAS,
     key: str | None = None,
 ) -> LineParser:
-    """A function that reads one line. Only VALUE uses the others. `key` is that of lines without a separator."""
+    """Return a function that parses one line into a record.
+
+    `key_separator`, `tombstones` and `key` do not apply to JSON input. `key` is for lines without a separator."""
     if kind is InputFormat.JSON:
         return partial(_parse_record, encoders)
     separator = None if key_separator is None else key_separator.encode("utf-8", "surrogateescape")
@@ -111,7 +113,7 @@ def _encoded(encoder: Encoder | None, data: bytes | None) -> bytes | None:
 
 
 def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
-    line = line.removeprefix(codecs.BOM_UTF8)  # files that were joined have one in each part
+    line = line.removeprefix(codecs.BOM_UTF8)  # concatenated files can have a byte order mark in any line
     if not line.strip():
         return None
     try:
@@ -131,7 +133,7 @@ def _parse_record(encoders: Encoders, line: bytes) -> InputRecord | None:
         is_first_of_several = line.strip() in (b"[", b"{")
         raise InvalidRecord(ONE_LINE_EACH if is_first_of_several else json_problem(error)) from None
     except ValueError as error:
-        # Without the line itself: it may be long or secret.
+        # The message does not quote the line, which may be long or secret.
         raise InvalidRecord(f"it is not a record as `millstream consume --json` prints it: {error}") from None
 
 
@@ -159,9 +161,10 @@ def _check_names(fields: dict[str, Any]) -> None:
 def _side(
     fields: dict[str, Any], side: Side, encoder: Encoder | None, headers: list[Header]
 ) -> tuple[bytes | None, list[Header]]:
-    """The key or value, and the headers. If one of them names the schema, it then names the one that was used."""
+    """The encoded key or value of a JSON line, and its headers. A schema header is updated to the schema used."""
     value, read_with = fields.get(side), fields.get(f"{side}_schema")
-    # The id alone does not tell: `jq '.value = null'` leaves it in a line that is meant as a tombstone.
+    # A null is encoded with the schema only if the line says so. Its schema id is not enough, because
+    # `jq '.value = null'` leaves the id in a line that is meant as a tombstone.
     is_missing = value is None and fields.get(f"{side}_is_encoded_null") is not True
     if is_missing or f"{side}_base64" in fields:
         return _bytes(fields, side), headers

@@ -32,9 +32,9 @@ from millstream.broker.extensions.schemas.records import AVRO, RegistryRecord, S
 from millstream.broker.extensions.schemas.state import RegistryState
 from millstream.broker.extensions.schemas.subjects import DEFAULT_CONTEXT, context_of, is_valid, prefix_of, qualified
 
-# A schema that is not registered yet, or whose version the client did not choose.
+# Placeholders: the id of an unregistered schema, a version that the client did not choose, and the latest version.
 NO_ID, NO_VERSION, LATEST = -1, 0, -1
-# Settings that add something to new schemas.
+# The settings of a subject that add metadata or rules to its new schemas.
 ADDITIONS = {"defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"}
 # Parts of a request that change the text of the schema.
 _TAG_CHANGES = ("schemaTagsToAdd", "schemaTagsToRemove", "propagateSchemaTags")
@@ -117,7 +117,7 @@ def look_up(
 
 
 def _with_versions(state: RegistryState, requested: StoredSchema) -> StoredSchema:
-    """References to the latest version of a subject get its number."""
+    """`requested`, with each reference to the latest version of a subject replaced by that version's number."""
     references = []
     for each in requested.references:
         latest = state.latest(qualified(each.subject, requested.subject)) if each.version == LATEST else None

@@ -48,7 +48,7 @@ FORWARD_VERSION = 0
 COMMIT_TIMEOUT_MS = 5_000
 # How long a request may wait for a leader.
 ANSWER_TIMEOUT_S = 20.0
-# Longer than the leader needs for the slowest schema.
+# The timeout of a request that is forwarded to the leader. It is longer than the slowest schema takes to check.
 FORWARD_TIMEOUT_MS = 30_000
 # A schema of this size takes longer than a few milliseconds to check.
 LARGE_BODY_BYTES = 32 * 1024
@@ -179,7 +179,7 @@ class SchemaRegistry:
         message = SchemaRegistryRequest(
             method=request.method, path=request.path, query=request.query, body=request.body
         )
-        # A node answers the requests of a connection one after the other. So the slow ones have their own.
+        # Slow and fast requests use separate connections, because the leader answers those of a connection in order.
         peer = self._peers.get((leader, request.is_fast))
         if peer is None:
             peer = self._peers[leader, request.is_fast] = self._connect(leader, "schema-registry")

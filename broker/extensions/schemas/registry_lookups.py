@@ -19,7 +19,7 @@ def asking(registry: RegistryClient) -> AskRegistry:
 
 
 def result_of(coroutine: Coroutine[Any, Any, T]) -> T:
-    """The result of a coroutine that never waits, because `asking` does not."""
+    """Run a coroutine without an event loop. It must never suspend, which holds if it only awaits `asking`."""
     try:
         coroutine.send(None)
     except StopIteration as finished:

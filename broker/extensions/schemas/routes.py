@@ -148,7 +148,7 @@ class _Call:
         return self.parameter(name).lower() == "true"
 
     def scope(self, names: list[str]) -> str:
-        """The subject of settings. Without a name, it is the context."""
+        """The full name of the subject that a config or mode request is about. Without a name, it is the context."""
         name = names[0] if names else ""
         return normalized(name if name.startswith(":.") else prefix_of(self.context) + name)
 
@@ -234,7 +234,8 @@ def _get(call: _Call, segments: list[str]) -> Any:
         case ["mode", *rest] if len(rest) < 2:
             return settings.get_mode(state, call.scope(rest), default_to_global=call.flag("defaultToGlobal"))
         case ["associations", *_]:
-            return []  # There are none. Serializers look for them first.
+            # Associations are not supported, but serializers ask for them before they use the usual subject name.
+            return []
         case ["contexts"]:
             contexts = [DEFAULT_CONTEXT, *sorted(state.contexts)]
             return call.page([each for each in contexts if each.startswith(call.parameter("contextPrefix"))])
@@ -258,8 +259,8 @@ def _post(call: _Call, segments: list[str]) -> Outcome:
             force = call.flag("force")
             outcome = registration.register(state, subject, requested, normalize=normalize, force=force)
             schema: StoredSchema = outcome.response
-            # Clients keep the response, with the rules that the schema inherited. Those for Python cannot read Protobuf
-            # as text, only the descriptor that they have sent.
+            # Return the schema in the form in which the client sent it. Clients cache this response for its inherited
+            # rules, and Python clients can read Protobuf only as a descriptor, not as text.
             has_format = bool(call.parameter("format"))
             text = _with_format(call, schema).text if has_format else requested.text or schema.text
             response = described(replace(schema, text=text))

@@ -26,7 +26,7 @@ class RegistryState:
     def __init__(self) -> None:
         # By subject and version, in the order of the versions. Includes schemas that are soft-deleted.
         self.subjects: dict[str, dict[int, StoredSchema]] = {}
-        # By subject. That of the default context is an empty text.
+        # The settings by subject. Those of the default context have the key "".
         self.configs: dict[str, Mapping[str, Any]] = {}
         self.modes: dict[str, str] = {}
         self.contexts: set[str] = set()
@@ -142,7 +142,7 @@ class RegistryState:
         schema = records.read_schema(value)
         others = self.with_id(context_of(subject), schema.id)
         if others and others[0].text != schema.text:
-            # As in Confluent's registry: records were written with this id, so it keeps its first schema.
+            # As in Confluent's registry, an id keeps its first schema, because producers may have written data with it.
             logger.error(
                 "ignoring version %d of %s in _schemas: its id %d belongs to another schema",
                 version,

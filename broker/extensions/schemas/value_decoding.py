@@ -40,12 +40,12 @@ class Reading(NamedTuple):
     loss: str | None = None
 
 
-# Raises ValueError with a reason that has no part of the value.
+# Decodes one payload. Raises ValueError, whose message never quotes the payload.
 Decode = Callable[[bytes], Reading]
 
 
 class Decoder:
-    """Reads the values of one schema. The first one can take long, so do not use it on an event loop."""
+    """Reads the values of one schema. The first `read` can take long, so do not call it on an event loop."""
 
     def __init__(self, schema: ValueSchema) -> None:
         self.schema = schema
@@ -102,12 +102,12 @@ class SchemaCache:
         missing = []
         for name in names:
             decoder = self._decoders.get(name)
-            # A problem can pass, such as a reference that the registry did not send.
+            # Load a schema again if it had a problem, which may be temporary, such as a missing reference.
             if decoder is None or decoder.problem is not None:
                 missing.append(name)
             else:
                 found[name] = decoder
-        # Real ids are small, and those that other data seems to have are mostly large.
+        # Request small ids first. Large ones mostly come from data without a schema that only seems to have an id.
         missing.sort(key=lambda name: name if isinstance(name, int) else 0)
         for name in missing[:REQUESTED_MAX]:
             schema = await find_schema(ask, name)
@@ -141,7 +141,7 @@ def decode(data: Framed, side: Side, schemas: Schemas) -> Outcome:
     elif data.schema not in schemas:
         reason = f"they seem to name the schema {data.schema}, which the registry does not have or did not send"
     elif side == "key" and not data.is_in_header:
-        return Outcome()  # probably a number
+        return Outcome()  # no note: the key is probably a binary number that starts with a zero byte
     else:
         reason = "they seem to name a schema, but this cluster has no registry (schema.registry.enable)"
     return Outcome(note=f"Some {side}s are not decoded: {reason}.")
@@ -190,7 +190,7 @@ def _read_json(payload: bytes) -> Reading:
     try:
         text = payload.decode()
         try:
-            msgspec.json.decode(payload, type=msgspec.Raw)  # builds no objects
+            msgspec.json.decode(payload, type=msgspec.Raw)  # validates the JSON without building objects
         except msgspec.DecodeError:
             json.loads(text)  # also accepts NaN, which Python's serializer writes
     except ValueError:

@@ -52,7 +52,7 @@ class _Format(NamedTuple):
 
 
 class Encoder:
-    """Writes values with one schema. `find_version` returns the schema with an id, if values may choose it instead.
+    """Writes values with one schema. `find_version` looks up another version by its id, see `encode`.
 
     Takes long for a large schema. Raises ValueError if the schema cannot be used."""
 
@@ -71,8 +71,8 @@ class Encoder:
     def encode(self, value: Any, read_with: int | None = None) -> Encoded:
         """Encode one value.
 
-        `read_with` is the id of the schema that the value had. If it may, the value keeps that schema where this one
-        refuses it or would change its type.
+        `read_with` is the id of the schema that the value had. If `find_version` finds that schema, it is used
+        when this one refuses the value or would change its type.
 
         Raises ValueError, which says what does not match."""
         if read_with is not None and 0 < read_with <= ID_MAX:
@@ -101,7 +101,7 @@ class Encoder:
         except ValueError:
             if isinstance(value, str | list | dict):
                 raise
-            return self.encode(text)  # such as the key 7 of the type string
+            return self.encode(text)  # try it as a string: `7` is valid JSON, but the schema may want "7"
 
     def _keeps_type(self, version: Encoder, value: Any) -> bool:
         """Whether the value has the same type in this schema as in `version`, which it must fit."""

@@ -89,7 +89,7 @@ def require_packages(kind: str, needed: Mapping[str, tuple[str, ...]]) -> None:
     for module in needed.get(kind, ()):
         try:
             is_installed = find_spec(module) is not None
-        except ModuleNotFoundError:  # its parent is missing
+        except ModuleNotFoundError:  # the parent package of a dotted name is missing
             is_installed = False
         if not is_installed:
             package = _PACKAGES.get(module, module)

@@ -34,7 +34,7 @@ class _Client:
     wanted: Wanted
     version: int
     last_request_ms: float = -math.inf
-    # After a client has asked for its subscription, its first push may come at any time: clients choose a random one.
+    # After a client has asked for its subscription, its first push is never too early: clients pick a random time.
     may_push_now: bool = True
     has_ended: bool = False
     last_error: ErrorCode = ErrorCode.NONE

@@ -100,7 +100,7 @@ class Collector:
                 self._warnings.write(
                     "the metrics of clients are sent again in %.1f s: %s: %s", pause_s, self._url, busy
                 )
-            await asyncio.sleep(pause_s)  # as the collector asked for
+            await asyncio.sleep(pause_s)
 
     def _warn_of_refusal(self, error: _Refused) -> None:
         if not isinstance(error.__cause__, BadStatusLine):
