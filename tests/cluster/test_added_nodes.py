@@ -27,7 +27,7 @@ from millstream.protocol.messages.metadata import (
 from millstream.protocol.messages.replicas import ElectLeadersRequest, ElectLeadersResponse, TopicPartitions
 from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 
-pytestmark = pytest.mark.mostly_exhaustive
+pytestmark = pytest.mark.exhaustive
 
 PATIENCE_S = 60.0
 TOPIC = "orders"
@@ -116,7 +116,6 @@ def observers_of(described: quorum.DescribeQuorumResponsePartitionData) -> list[
     return [replica.replica_id for replica in described.observers]
 
 
-@pytest.mark.essential
 def test_broker_without_a_vote_gets_partitions_and_returns_them(growing: Growing) -> None:
     growing.create(2)
     with growing.fourth(process_roles="broker", controller_quorum_voters=growing.voters):

@@ -111,6 +111,7 @@ def test_controller_does_not_pass_for_a_broker(controllers: dict[int, str]) -> N
     assert codes == [ErrorCode.INVALID_REQUEST, ErrorCode.MISMATCHED_ENDPOINT_TYPE]
 
 
+@pytest.mark.exhaustive
 def test_single_node_without_configured_voters_lists_itself(start_broker: StartBroker) -> None:
     port, controller_port = free_ports(2)
     listeners = f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}"

@@ -103,7 +103,6 @@ def values(service: Service) -> set[bytes]:
     return set(found)
 
 
-@pytest.mark.essential
 @pytest.mark.timeout(300)
 def test_partitions_follow_the_number_of_processes_and_nothing_is_lost(tmp_path: Path) -> None:
     with Service(tmp_path, 1, **{"admin.port": str(free_ports(1)[0])}) as service:

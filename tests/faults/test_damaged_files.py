@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.faults.refusals import refused_start
 from support.faults.wire import Wire, produce_request
 from support.log.batches import batch, records_of
@@ -145,7 +146,7 @@ def check_offline(broker: BrokerProcess) -> None:
 # --- segments ---
 
 
-@pytest.mark.parametrize(("segment", "position"), [(0, 50_000), (2, 50_000), (2, -200)])
+@pytest.mark.parametrize(("segment", "position"), mostly_exhaustive([(0, 50_000), (2, 50_000), (2, -200)]))
 def test_damaged_records_are_restored_from_the_journal_when_they_were_not_synced(
     damage: Damage, segment: int, position: int
 ) -> None:
@@ -229,11 +230,13 @@ def halve(path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("end", "by_segment"),
-    [
-        ("stopped", (remove, overwrite, halve)),
-        ("checkpointed", (overwrite, halve, remove)),
-        ("checkpointed", (halve, remove, overwrite)),
-    ],
+    mostly_exhaustive(
+        [
+            ("stopped", (remove, overwrite, halve)),
+            ("checkpointed", (overwrite, halve, remove)),
+            ("checkpointed", (halve, remove, overwrite)),
+        ]
+    ),
     ids=["stopped", "checkpointed", "checkpointed, last overwritten"],
 )
 def test_index_files_are_rebuilt_when_missing_or_damaged(

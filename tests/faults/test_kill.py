@@ -47,6 +47,7 @@ def test_no_acknowledged_record_is_lost_after_kill_9_when_flush_is_not_commit(
     kill_in_a_loop(broker, kills=2, rng=random.Random(3))
 
 
+@pytest.mark.exhaustive
 def test_sigterm_under_load_stops_the_broker_cleanly(start_broker: StartBroker) -> None:
     """The exit status is 0, and a marker file lets the next start skip the recovery of segments."""
     broker = start_broker()

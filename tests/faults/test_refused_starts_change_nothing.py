@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.faults.directory_tree import tree
 from support.faults.refusals import refused_start
 from support.faults.small_disk import mounted
@@ -178,7 +179,7 @@ def port_in_use() -> Iterator[int]:
         yield server.getsockname()[1]
 
 
-@pytest.mark.parametrize("refusal", REFUSALS.values(), ids=REFUSALS)
+@pytest.mark.parametrize("refusal", mostly_exhaustive(REFUSALS.values(), by_default=8), ids=REFUSALS)
 def test_data_directory_is_unchanged_when_starts_are_refused(
     refusal: Refusal, killed: Path, port_in_use: int, tmp_path: Path
 ) -> None:
@@ -197,6 +198,7 @@ def test_data_directory_is_unchanged_when_starts_are_refused(
     assert tree(data) == before
 
 
+@pytest.mark.exhaustive
 def test_no_process_changes_its_files_when_another_has_those_of_a_newer_version(tmp_path: Path) -> None:
     with BrokerProcess(tmp_path, {"processes": "2"}, port=free_run_of_ports(2)) as broker:
         create_topic(broker.bootstrap, "t", 2)

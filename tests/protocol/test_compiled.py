@@ -170,7 +170,7 @@ def test_tests_of_protocol_and_log_pass_with_the_sources(paths):
     assert run.returncode == 0, run.stdout + run.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("no_extensions", ["", "1"])
 def test_version_start_and_metrics_say_which_parsers_run(tmp_path, monkeypatch, no_extensions):
     is_compiled = IS_COMPILED and not no_extensions

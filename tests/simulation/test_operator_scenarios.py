@@ -222,7 +222,6 @@ def test_directory_of_the_only_replica_is_read_when_it_is_restored(stops_cleanly
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_node_without_its_metadata_log_refuses_every_start_and_changes_nothing() -> None:
     cluster, written = written_cluster()
     victim = cluster.brokers[1]

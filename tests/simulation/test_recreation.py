@@ -93,6 +93,7 @@ def test_simulation_detects_records_of_a_deleted_topic_in_the_new_one(monkeypatc
     pytest.fail("no seed failed as expected")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("seed", mostly_exhaustive((8, 9)))
 def test_replica_gets_in_sync_when_it_was_removed_and_added_again(seed: int) -> None:
     """The leader applies both changes together. It must not use the position of the removed replica for the new, empty

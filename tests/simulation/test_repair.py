@@ -35,6 +35,8 @@ from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
 from simulation.transactional_workload import start_transactional_clients
 from simulation.workload import start_clients
 
+pytestmark = pytest.mark.mostly_exhaustive
+
 # Three segments, with four batches of ten records each.
 BATCHES = 12
 SETTINGS = {"leader.imbalance.check.interval.seconds": "3600", "log.check.interval.ms": "0"}
@@ -122,6 +124,7 @@ def wait_for_bytes(cluster, brokers, expected):
     cluster.world.poll_until(has_them, within_s=60, what="all replicas have the right bytes")
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("field", mostly_exhaustive(FIELDS, by_default=2))
 def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
     """The first, a middle and the last batch of a segment, and the end of the active one."""
@@ -139,6 +142,7 @@ def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_background_check_repairs_a_follower_and_keeps_the_damaged_file(caplog):
     cluster, leader, follower, _ = start(BACKGROUND)
     path = flip(follower, 50)
@@ -152,6 +156,7 @@ def test_background_check_repairs_a_follower_and_keeps_the_damaged_file(caplog):
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_two_replicas_that_are_damaged_at_different_places_repair_each_other():
     cluster, leader, follower, _ = start(BACKGROUND, replicas=2)
     expected = stored(leader)
@@ -176,6 +181,7 @@ def test_lost_page_is_filled_from_two_replicas_that_each_lack_a_part_of_it():
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_segment_that_the_disk_cannot_read_is_repaired_when_a_consumer_needs_it():
     cluster, leader, *_ = start()
     path = log_of(leader).segments[1].log_path
@@ -218,6 +224,7 @@ def test_known_damage_is_not_sent_also_after_a_power_failure(field, offset):
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_consumers_wait_until_the_replica_with_the_right_bytes_is_back():
     cluster, leader, follower, _ = start({"min.insync.replicas": "1"}, replicas=2)
     expected = stored(leader)
@@ -255,6 +262,7 @@ def test_records_that_no_replica_has_are_only_removed_when_an_operator_gives_the
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_only_the_batch_that_no_replica_has_is_given_up():
     cluster, leader, follower, _ = start(replicas=2)
     kept = [record for record in leader.records(TOPIC, 0) if not 10 <= record.offset < 20]
@@ -299,6 +307,7 @@ def test_intact_batch_after_a_gap_of_the_compaction_is_not_given_up(field, repli
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_nothing_is_given_up_while_a_running_replica_cannot_be_asked():
     cluster, leader, follower, _ = start(replicas=2)
     flip(leader, 10)
@@ -320,6 +329,7 @@ def test_background_check_keeps_its_rate():
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_damage_in_deleted_records_needs_no_other_replica():
     cluster, leader, *_ = start(replicas=1)
     delete_before(cluster, leader, 25)
@@ -359,6 +369,7 @@ def test_repair_is_completed_after_a_crash_at_any_step(is_compacted, step):
     cluster.world.close()
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("field", ["magic", "length, a little", "base offset, lower or higher"])
 def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field):
     cluster, leader, follower, _ = start(CHECKPOINTS)
@@ -372,6 +383,7 @@ def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field)
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_large_append_that_is_damaged_before_a_checkpoint_is_repaired_after_a_kill():
     """The journal does not have its records."""
     cluster, leader, follower, _ = start(batches=0)
@@ -389,6 +401,7 @@ def test_large_append_that_is_damaged_before_a_checkpoint_is_repaired_after_a_ki
     cluster.world.close()
 
 
+@pytest.mark.essential
 def test_coordinator_that_loads_a_damaged_batch_has_it_repaired():
     cluster, coordinator = start_cluster(SETTINGS)
     create_topic(cluster, TOPIC, [coordinator.node_id])
@@ -407,7 +420,6 @@ def test_coordinator_that_loads_a_damaged_batch_has_it_repaired():
     cluster.world.close()
 
 
-@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("clients", "settings"),
     [

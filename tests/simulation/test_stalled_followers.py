@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 
+import pytest
+
 from millstream.broker.health.findings import Kind, naming_only
 from simulation.cluster import CLIENT_PORT
 from simulation.test_cluster_scenarios import TOPIC
@@ -54,6 +56,7 @@ def test_follower_is_reported_while_it_cannot_reach_its_leader():
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_idle_followers_are_not_reported_after_changes_of_leaders(caplog):
     cluster, leader, _ = start()
 

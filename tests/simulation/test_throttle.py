@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.replication import FOLLOWER, LEADER, ThrottleSettings
 from millstream.protocol.messages.configs import (
@@ -18,6 +19,8 @@ from simulation.simulated_broker import SimulatedBroker
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
 from simulation.test_compaction import produce
 from simulation.test_transaction_scenarios import address_of, run
+
+pytestmark = pytest.mark.mostly_exhaustive
 
 TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
 RATES = {LEADER: "leader.replication.throttled.rate", FOLLOWER: "follower.replication.throttled.rate"}
@@ -79,7 +82,8 @@ def copied_bytes(broker: SimulatedBroker) -> int:
     return len(VALUE) * len(broker.records(TOPIC, 0))
 
 
-@pytest.mark.parametrize("settings", [LEADER, FOLLOWER])
+@pytest.mark.essential
+@pytest.mark.parametrize("settings", mostly_exhaustive([LEADER, FOLLOWER]))
 def test_lagging_replica_is_copied_at_the_configured_rate_until_it_is_raised(
     cluster: SimulatedCluster, behind: SimulatedBroker, settings: ThrottleSettings
 ) -> None:
@@ -105,6 +109,7 @@ def test_replica_is_not_throttled_when_the_topic_config_does_not_list_it(
     wait_until_in_sync(cluster, behind)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("settings", [LEADER, FOLLOWER])
 def test_in_sync_replicas_are_never_throttled(cluster: SimulatedCluster, settings: ThrottleSettings) -> None:
     throttle(cluster, settings, 0)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
 from simulation.simulated_broker import SimulatedBroker
 from simulation.stored_files import take
@@ -24,7 +25,7 @@ def restart_after_kill(broker: SimulatedBroker) -> None:
     broker.world.poll_until(lambda: broker.leads(TOPIC, 0), within_s=30, what="the partition has its leader again")
 
 
-@pytest.mark.parametrize("kills", [1, 2])
+@pytest.mark.parametrize("kills", mostly_exhaustive([1, 2]))
 def test_records_survive_a_kill_when_the_journal_empties_their_partition(kills: int) -> None:
     """The partition got a new directory, because its own was missing. So the journal drops all earlier records."""
     cluster, _ = written_cluster(SETTINGS, replicas=1)

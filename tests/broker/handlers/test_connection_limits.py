@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 from support.processes.broker_process import StartBroker
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
@@ -30,7 +31,7 @@ def connect_and_request_metadata(bootstrap: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "limit", ["max.connections", "max.connections.per.ip", "listener.name.plaintext.max.connections"]
+    "limit", mostly_exhaustive(["max.connections", "max.connections.per.ip", "listener.name.plaintext.max.connections"])
 )
 def test_connection_limit_applies_immediately_when_it_is_changed(start_broker: StartBroker, limit: str) -> None:
     broker = start_broker()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import pytest
 from support.log.returning_replica import run_returning_seed
 
+pytestmark = pytest.mark.exhaustive
+
 
 @pytest.mark.parametrize(
     "seeds", [range(120), pytest.param(range(120, 700), marks=pytest.mark.exhaustive)], ids=["few", "many"]

@@ -103,7 +103,6 @@ def combine(first, second):
     return first
 
 
-@pytest.mark.essential
 def test_transactions_that_end_between_the_copies_of_the_journals_are_in_no_partition(service, tmp_path):
     service.commit_all(b"before")
     backup = tmp_path / "backup"

@@ -195,6 +195,7 @@ def test_part_with_an_id_is_compared_with_its_own_references() -> None:
     assert json_problems(order(INTEGER), order({"type": "number"})) == [("TYPE_NARROWED", "properties/parts/items")]
 
 
+@pytest.mark.exhaustive
 def test_very_complex_combinations_are_refused() -> None:
     def nested(depth: int, seed: int) -> Any:
         if not depth:
@@ -205,6 +206,7 @@ def test_very_complex_combinations_are_refused() -> None:
         json_problems(parse(nested(4, 1)), parse(nested(4, 2)))
 
 
+@pytest.mark.exhaustive
 def test_pattern_that_takes_too_long_is_refused() -> None:
     old = {"type": "object", "properties": {"a" * 60 + "!": INTEGER}}
     new = {"type": "object", "patternProperties": {"(a|aa)+$": INTEGER}}

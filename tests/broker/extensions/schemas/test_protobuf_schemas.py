@@ -53,7 +53,7 @@ def test_canonical_text_does_not_depend_on_comments_and_white_space() -> None:
     )
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("value", ["1e-3", "1.5E+10", "-2e5", ".5e-1", "-inf", "nan", "0x1F", "1."])
 def test_numbers_stay_in_one_piece(value: str) -> None:
     text = f'syntax = "proto2";\n\nmessage M {{\n  optional double rate = 1 [default = {value}];\n}}\n'

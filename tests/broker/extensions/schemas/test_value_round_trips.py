@@ -36,7 +36,7 @@ from millstream.broker.extensions.schemas.protobuf_schema import parse_protobuf
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.records.varint import encode_varint
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 
 
 class Stored(NamedTuple):
@@ -216,16 +216,19 @@ def assert_round_trips(topic: Topic, values_of: Any, seed: int) -> None:
             assert [(each.key, each.headers) for each in copies] == [(each.key, each.headers) for each in originals]
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(40), by_default=3))
 def test_random_avro_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, avro_values, seed)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(10)))
 def test_random_json_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, json_values, seed)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", mostly_exhaustive(range(10)))
 def test_random_protobuf_keeps_its_value_and_type(topic: Topic, seed: int) -> None:
     assert_round_trips(topic, protobuf_values, seed)

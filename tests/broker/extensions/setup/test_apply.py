@@ -151,6 +151,7 @@ def test_password_that_cannot_be_compared_stays_and_is_named(apply, broker, topi
     assert f"The password of {topic} was not compared" in second.err
 
 
+@pytest.mark.exhaustive
 def test_other_commands_do_not_load_yaml():
     code = (
         "import sys; from millstream.broker.tools.cli.app import run; run(['topics', '--help']); "

@@ -203,7 +203,6 @@ def write_others(broker, topic, *options):
     return others
 
 
-@pytest.mark.essential
 def test_killed_run_is_completed_after_records_of_others(apply, broker, topic):
     kill_a_run(broker, topic)
     others = write_others(broker, topic)

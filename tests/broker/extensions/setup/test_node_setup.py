@@ -131,7 +131,6 @@ def test_restart_restores_what_the_file_names_and_keeps_the_rest(file, start_bro
     assert "topic orders has 5 partitions, not 3" in warnings
 
 
-@pytest.mark.essential
 def test_variable_creates_topics_but_changes_none(file, tmp_path):
     file.write_text("topics: {both: {partitions: 2}}")
     broker = BrokerProcess(tmp_path)

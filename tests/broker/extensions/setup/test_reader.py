@@ -166,6 +166,7 @@ def test_unreadable_files_are_named(read, tmp_path):
         read_setup(tmp_path)
 
 
+@pytest.mark.exhaustive
 def test_size_nesting_and_aliases_have_limits(read):
     aliases = "x-0: &a0 [x, x]\n" + "".join(f"x-{n}: &a{n} [*a{n - 1}, *a{n - 1}]\n" for n in range(1, 60))
     many = ",".join(f"a{n}" for n in range(400))

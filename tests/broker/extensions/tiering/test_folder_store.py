@@ -39,6 +39,7 @@ def test_object_survives_a_power_failure_when_put_has_returned():
         assert content(disk.power_loss()) == b"".join(PARTS), seed
 
 
+@pytest.mark.exhaustive
 def test_object_is_complete_or_missing_after_a_power_failure_at_any_time():
     disk = SimulatedFilesystem()
     put(disk)

@@ -114,7 +114,6 @@ def test_consume_mode_writes_its_own_records_when_no_topic_is_named(command, cli
     assert topics_of(client) == []
 
 
-@pytest.mark.essential
 def test_topic_is_removed_when_the_run_fails(command, client):
     failed = run(command, *SHORT, "-p", "3", "--partitions-per-request", "2", status=1)
 

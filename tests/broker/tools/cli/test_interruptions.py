@@ -53,6 +53,7 @@ def test_consume_commits_and_succeeds_when_follow_is_interrupted(
     client.close()
 
 
+@pytest.mark.exhaustive
 def test_consume_succeeds_when_the_reader_closes_the_pipe(broker: BrokerProcess, numbers: str) -> None:
     with consumer(broker, numbers) as process:
         assert process.stdout is not None

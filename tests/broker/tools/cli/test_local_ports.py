@@ -69,7 +69,7 @@ def test_backslash_in_a_setting_reaches_the_nodes(tmp_path):
     assert setting_of_nodes(tmp_path, "broker.rack") == [r"row\1"] * 3
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_node_that_refuses_its_start_is_reported_in_one_sentence(tmp_path):
     (tmp_path / "file").touch()
     command = [sys.executable, "-m", "millstream", "cluster", "start", "--data", str(tmp_path / "cluster")]

@@ -12,7 +12,7 @@ from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.exhaustive
 
 
 def test_other_partitions_are_shown_when_one_has_no_leader(capfd: pytest.CaptureFixture[str]) -> None:

@@ -164,7 +164,6 @@ def test_node_that_cannot_start_says_why_in_one_line(tmp_path: Path) -> None:
         millstream.Cluster(settings={"log.dirs": tmp_path / "file"}).start()
 
 
-@pytest.mark.essential
 def test_data_is_kept_only_when_the_test_fails() -> None:
     with millstream.Cluster() as passing:
         assert passing.directory.exists()

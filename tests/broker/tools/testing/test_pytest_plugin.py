@@ -100,6 +100,7 @@ def test_own_cluster(millstream_cluster):
 """
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("is_running", mostly_exhaustive([False, True]), ids=["own node", "running cluster"])
 def test_all_clusters_begin_with_the_setup_file(is_running: bool, broker: BrokerProcess, tmp_path: Path) -> None:
     pytest.importorskip("pytest_asyncio")

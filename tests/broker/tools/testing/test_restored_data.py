@@ -86,7 +86,6 @@ def test_every_node_has_a_replica(backup: Path) -> None:
         assert len(cluster.records("orders")) == 52
 
 
-@pytest.mark.essential
 def test_missing_damaged_and_newer_backups_are_refused_with_the_reason(backup: Path, tmp_path: Path) -> None:
     def refusal(of: Path) -> str:
         with pytest.raises(millstream.ClusterError) as refused:
@@ -108,7 +107,6 @@ def test_missing_damaged_and_newer_backups_are_refused_with_the_reason(backup: P
     assert "has format 3: restore it with the version that wrote it" in refusal(copy)
 
 
-@pytest.mark.essential
 def test_directory_with_data_is_not_overwritten(backup: Path, tmp_path: Path) -> None:
     with millstream.Cluster(directory=tmp_path / "kept") as cluster:
         cluster.produce("payments", ["one"])
