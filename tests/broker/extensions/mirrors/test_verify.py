@@ -10,7 +10,7 @@ import time
 
 import pytest
 from support.mirrors import connected
-from support.mirrors.commands import Commands, alter, values
+from support.mirrors.commands import Commands, alter, delete_mirrors, values
 from support.mirrors.proxy import proxied_node
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, producer, take
@@ -53,6 +53,12 @@ def proxy(tmp_path_factory):
 def other(proxy):
     yield proxy
     proxy.changes.clear()
+
+
+@pytest.fixture(autouse=True)
+def without_earlier_mirrors(here):
+    yield
+    delete_mirrors(here)
 
 
 @pytest.fixture
