@@ -5,23 +5,25 @@ from __future__ import annotations
 import signal
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
 
 OF_MILLSTREAM = {
-    "backup",
-    "bench",
-    "faults",
-    "mirrors",
-    "schemas",
+    "extensions.backup",
+    "extensions.faults",
+    "extensions.mirrors",
+    "extensions.schemas",
+    "extensions.setup",
+    "extensions.telemetry",
+    "extensions.tiering",
     "share_coordinator",
     "share_partitions",
-    "telemetry",
-    "testing",
-    "tiering",
+    "tools.bench",
+    "tools.testing",
     # The console, which nobody has opened, and what only HTTP requests need.
-    "admin.console",
+    "extensions.console",
     "network.http_connection",
     "security.kerberos",
 }
@@ -45,6 +47,10 @@ OF_OTHERS = {
     "xml",
     "zipfile",
 }
+
+
+def test_modules_that_are_looked_for_exist() -> None:
+    assert all(find_spec(f"millstream.broker.{name}") for name in OF_MILLSTREAM)
 
 
 @pytest.mark.slow

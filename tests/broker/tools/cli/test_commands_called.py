@@ -39,7 +39,7 @@ def test_broker_imports_no_other_command_and_no_typer() -> None:
     assert {name for name in imported if name.startswith("millstream.broker.client.")} == {
         "millstream.broker.client.errors"
     }
-    unwanted = ("bench", "admin", "faults", "schemas", "telemetry", "backup", "network.http", "security.kerberos")
+    unwanted = ("tools.bench", "extensions", "network.http", "security.kerberos")
     assert not {name for name in imported if name.startswith(tuple(f"millstream.broker.{each}" for each in unwanted))}
     assert not imported & {"typer", "pydantic", "rich", "confluent_kafka"}
 
