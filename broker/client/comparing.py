@@ -21,8 +21,9 @@ from millstream.broker.client.consumer import (
     fetch_once,
 )
 from millstream.broker.client.errors import check
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Buffer, Record, is_legacy, read_batch_header, read_message_set, read_records
 
 # The last committed record is searched in so many offsets first, and then in ever more.

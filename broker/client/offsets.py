@@ -20,20 +20,17 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseTopic,
     OffsetFetchResponseTopics,
 )
-from millstream.protocol.messages.list_offsets import ListOffsetsResponse
+from millstream.protocol.messages.list_offsets import (
+    EARLIEST,
+    LATEST,
+    ListOffsetsResponse,
+)
 from millstream.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
     OffsetForLeaderPartition,
     OffsetForLeaderTopic,
 )
-
-# Special timestamps of ListOffsets.
-LATEST = -1
-EARLIEST = -2
-MAX_TIMESTAMP = -3
-EARLIEST_LOCAL = -4
-LATEST_TIERED = -5
 
 # Later versions identify topics by id, not by name.
 OFFSET_FETCH_BY_NAME_MAX_VERSION = 9

@@ -9,6 +9,7 @@ from millstream.broker.log.appending import NOT_PLAIN, AppendResult
 from millstream.broker.log.checkpointing import Checkpoint
 from millstream.broker.log.checkpoints import (
     BOOT_ID,
+    CREATION_ID_END,
     CREATION_IDS,
     MAY_LACK_RECORDS,
     RECOVERY_POINTS,
@@ -53,6 +54,7 @@ __all__ = [
     "BOOT_ID",
     "CHECKPOINT_VERSION",
     "CREATION_IDS",
+    "CREATION_ID_END",
     "DELETE_SUFFIX",
     "MAY_LACK_RECORDS",
     "METADATA_FILE",

@@ -35,6 +35,8 @@ EMPTY_PRODUCER_STATES = "empty-producer-state-checkpoint"
 CLOSED_SIZES = "closed-size-checkpoint"
 # This file has the creation id of each directory; see partition_directory.py. Kafka has no such file.
 CREATION_IDS = "creation-id-checkpoint"
+# Creation ids are random numbers below this.
+CREATION_ID_END = 2**63
 
 # The next two files say how the last run ended; `node/storage.py` writes both. The first exists with flush=os and
 # flush=interval: acknowledged records may be in the segments, but not in the journal.

@@ -31,6 +31,7 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
+from millstream.broker.log import CREATION_ID_END
 from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import Dispatcher
 from millstream.broker.node.coordinators import Coordinators
@@ -55,7 +56,6 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-CREATION_IDS = 2**63
 # How often the log gets what is wrong with this node.
 HEALTH_CHECK_S = 60.0
 # At shutdown, how long the leadership stays here because requests wait for followers. If it moved, they would get an
@@ -193,7 +193,7 @@ class Node:
             self._filesystem,
             files_max=self._descriptors.files_max,
             now_ms=self._core.clock.now_ms(),
-            new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_IDS),
+            new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_ID_END),
             boot_id=self._platform.read_boot_id(),
             reserve=self._reserve,
         )

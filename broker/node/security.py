@@ -55,7 +55,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger(__name__)
 
 FILES_CHECK_S = 5.0
-ANONYMOUS = "ANONYMOUS"
+ANONYMOUS_NAME = "ANONYMOUS"
 
 # Modification time, size and inode of each file. None for a file that does not exist.
 FileStates = Mapping[str, tuple[int, int, int] | None]
@@ -111,7 +111,7 @@ class NodeSecurity:
         def user_of(certificate: bytes) -> str | None:
             # With SASL, the user is the one who logs in.
             if not certificate or security.uses_sasl:
-                return ANONYMOUS
+                return ANONYMOUS_NAME
             return security.principal_rules.user_of(subject_of(certificate))
 
         context, certificate = server_context(security.settings)
@@ -186,7 +186,7 @@ class NodeSecurity:
         security = self._config().security_of_controllers()
         if security is not None and security.uses_sasl:
             return _own_users(security, security.settings.sasl_mechanism_controller_protocol)
-        return set() if security is not None and security.uses_tls else {f"User:{ANONYMOUS}"}
+        return set() if security is not None and security.uses_tls else {f"User:{ANONYMOUS_NAME}"}
 
     def used_certificates(self) -> list[UsedCertificate]:
         """The certificates of all listeners, and those with which this node connects to the controllers."""

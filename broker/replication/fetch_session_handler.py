@@ -6,12 +6,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from millstream.broker.partition import Partition
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 
 EPOCH_MAX = 2**31 - 1
 NO_SESSION = 0
-
-PartitionKey = tuple[bytes, int]
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,15 +29,15 @@ class FetchSessionHandler:
         self._replica = ReplicaState(replica_id=node_id, replica_epoch=broker_epoch)
         self.session_id = NO_SESSION
         self._epoch = 0
-        self._fetched: set[PartitionKey] = set()
-        self._forgotten: dict[PartitionKey, None] = {}
+        self._fetched: set[TopicIdPartition] = set()
+        self._forgotten: dict[TopicIdPartition, None] = {}
 
     @property
     def is_open(self) -> bool:
         """Whether the leader has answered the first request."""
         return self.session_id != NO_SESSION
 
-    def forget(self, key: PartitionKey) -> None:
+    def forget(self, key: TopicIdPartition) -> None:
         if key in self._fetched:
             self._fetched.discard(key)
             self._forgotten[key] = None

@@ -35,9 +35,10 @@ from millstream.broker.partition import (
     restart_at,
     truncate_to_leader,
 )
-from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler, PartitionKey
+from millstream.broker.replication.fetch_session_handler import FetchBounds, FetchSessionHandler
 from millstream.broker.replication.followed import Followed
 from millstream.broker.replication.throttle import ReplicationThrottle
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import FetchRequest, FetchResponse, PartitionData
 from millstream.protocol.records import read_batch_header
@@ -122,7 +123,7 @@ class Fetcher:
         self._limits = limits
         self._write_out = write_out
         self._loop = loop
-        self._followed: dict[PartitionKey, Followed] = {}
+        self._followed: dict[TopicIdPartition, Followed] = {}
         self._to_fetch: dict[Followed, None] = {}
         self._storing: set[Followed] = set()
         self._session = new_session()
@@ -155,7 +156,7 @@ class Fetcher:
         else:
             self._storing.add(followed)
 
-    def remove(self, key: PartitionKey, *, forget: bool = True) -> None:
+    def remove(self, key: TopicIdPartition, *, forget: bool = True) -> None:
         followed = self._followed.pop(key, None)
         if followed is None:
             return

@@ -6,7 +6,7 @@ import asyncio
 import logging
 
 from millstream.broker.partition import FollowerRole, Partition
-from millstream.broker.replication.fetch_session_handler import PartitionKey
+from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.fetch import PartitionData
 
 # Operators set one level for everything that a fetcher logs, see config/logger_levels.py.
@@ -37,7 +37,7 @@ class Followed:
     def __init__(self, partition: Partition, role: FollowerRole) -> None:
         self.partition = partition
         self.role = role
-        self.key: PartitionKey = (partition.topic_id, partition.index)
+        self.key: TopicIdPartition = (partition.topic_id, partition.index)
         self.fetch_offset = -1
         # Number of the last request that contained this partition. Responses to earlier requests are ignored: the
         # replica may have been removed and created again since.

@@ -10,11 +10,12 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.partition import HighWatermarkCheckpoint, Partition, PartitionTable, high_watermarks_of
-from millstream.broker.replication.fetch_session_handler import FetchSessionHandler, PartitionKey
+from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, FindEarlierRecords, OnDamage, Peer
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
 from millstream.broker.replication.lanes import BulkAppends, Lane, Lanes
 from millstream.broker.replication.throttle import ReplicationThrottle
+from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -62,7 +63,7 @@ class Replication:
         self._lanes = Lanes(config, self._bulk_appends)
         # By leader id and name of the lane.
         self._fetchers: dict[tuple[int, str], Fetcher] = {}
-        self._fetcher_of: dict[PartitionKey, Fetcher] = {}
+        self._fetcher_of: dict[TopicIdPartition, Fetcher] = {}
         self._isr_proposals = IsrProposals(
             channel, node_id=partitions.node_id, broker_epoch=self._broker_epoch, loop=loop
         )

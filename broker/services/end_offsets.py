@@ -12,6 +12,8 @@ from millstream.broker.partition import PartitionTable
 from millstream.broker.services import Services
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import (
+    EARLIEST,
+    LATEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
@@ -20,8 +22,6 @@ from millstream.protocol.messages.list_offsets import (
 
 logger = logging.getLogger(__name__)
 
-LATEST = -1
-EARLIEST = -2
 CONSUMER = -1
 LIST_OFFSETS_VERSION = 7
 # The most partitions in one ListOffsets request. A larger response would take too long to decode.

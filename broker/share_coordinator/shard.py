@@ -245,7 +245,7 @@ class ShareStateShard:
         decision: ShareDecision,
     ) -> PartitionResult:
         """Begin a new state. It replaces the previous one, unless that belongs to a later epoch of the group."""
-        _require_positive(state_epoch=requested.state_epoch)
+        _require_not_negative(state_epoch=requested.state_epoch)
         before = self.state(partition)
         if before is not None:
             _check_state_epoch(before, requested.state_epoch)
@@ -287,7 +287,7 @@ class ShareStateShard:
         requested: WriteShareGroupStateRequestPartitionData,
         decision: ShareDecision,
     ) -> PartitionResult:
-        _require_positive(state_epoch=requested.state_epoch)
+        _require_not_negative(state_epoch=requested.state_epoch)
         state = self._checked(partition, requested.leader_epoch)
         _check_state_epoch(state, requested.state_epoch)
         change = self._change(
@@ -335,7 +335,7 @@ class ShareStateShard:
 
     def _checked(self, partition: SharePartitionId, leader_epoch: int) -> ShareState:
         """The state that a leader with `leader_epoch` may read or write. Raises KafkaError if it may not."""
-        _require_positive(leader_epoch=leader_epoch)
+        _require_not_negative(leader_epoch=leader_epoch)
         state = self.state(partition)
         if state is None:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the state of this share partition was not initialized")
@@ -408,7 +408,7 @@ def _check_state_epoch(state: ShareState, state_epoch: int) -> None:
         raise KafkaError(ErrorCode.FENCED_STATE_EPOCH, message)
 
 
-def _require_positive(**epochs: int) -> None:
+def _require_not_negative(**epochs: int) -> None:
     for name, epoch in epochs.items():
         if epoch < 0:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"{name} is {epoch}")

@@ -32,7 +32,7 @@ PARTITIONS_AT_ONCE = 50
 
 # The result for one partition. None if it was successful.
 Outcome: TypeAlias = KafkaError | None
-Batches: TypeAlias = Sequence[share_fetch.AcknowledgementBatch | share_fetch.AcknowledgementBatch]
+Batches: TypeAlias = Sequence[share_fetch.AcknowledgementBatch]
 # The first version of both APIs in which members may renew locks.
 RENEW_MIN_VERSION = 2
 INITIAL_EPOCH = 0

@@ -21,6 +21,14 @@ from __future__ import annotations
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.schema import Array, Int8, Int16, Int32, Int64, Request, Response, String, Struct, field
 
+# The special timestamps of a request.
+LATEST = -1
+EARLIEST = -2
+MAX_TIMESTAMP = -3
+EARLIEST_LOCAL = -4
+LATEST_TIERED = -5
+EARLIEST_PENDING_UPLOAD = -6
+
 
 class ListOffsetsRequest(Request, api=ApiKey.LIST_OFFSETS, versions=(0, 11), flexible_since=6):
     replica_id: Int32 = 0

@@ -61,7 +61,7 @@ _reused: list[memoryview] = []
 # A buffer that was too small is followed by one this many times as large.
 _GROWTH = 8
 # Copying holds the interpreter lock, which the event loop may need. Larger results are therefore copied in pieces.
-_COPIED_BYTES_MAX = 1024 * 1024
+_PIECE_BYTES = 1024 * 1024
 _OUTPUT_FULL = "failed to write whole buffer"  # cramjam's error if the output buffer is too small
 
 _XERIAL_MAGIC = b"\x82SNAPPY\0"
@@ -156,7 +156,7 @@ def decompress_into(codec: Compression, data: Buffer, output: memoryview) -> int
 
 def _copy_in_pieces(data: memoryview) -> bytes:
     # For long results, `join` releases the interpreter lock if all parts are bytes.
-    return b"".join([bytes(data[at : at + _COPIED_BYTES_MAX]) for at in range(0, len(data), _COPIED_BYTES_MAX)])
+    return b"".join([bytes(data[at : at + _PIECE_BYTES]) for at in range(0, len(data), _PIECE_BYTES)])
 
 
 def _too_large(codec: Compression, bytes_max: int) -> BatchTooLarge:

@@ -22,7 +22,6 @@ from laboratory.servers import UnderTest
 from laboratory.turn import Figures, Turn, require_all_records
 from millstream.broker.client.configs import Alterations, ResourceType, alter_configs
 from millstream.broker.client.consumer import Progress, consume
-from millstream.broker.client.offsets import LATEST
 from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets
 from millstream.broker.tools.bench.events import make_event
 from millstream.broker.tools.bench.load import Second
@@ -30,6 +29,7 @@ from millstream.broker.tools.bench.options import BenchOptions
 from millstream.broker.tools.bench.payload import EVENTS_MAX
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver
 from millstream.broker.tools.bench.run import prepare_topic, run_benchmark
+from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import Record
 
 # For loads that end after a number of records.

@@ -20,19 +20,13 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import Alterations, alter_configs, describe_topics_configs
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.mirrors import AlterMirror, DeleteMirror, Outcome, SyncMirror, send_command
-from millstream.broker.client.offsets import (
-    EARLIEST,
-    LATEST,
-    CommittedOffset,
-    commit_each,
-    committed_offsets,
-    list_offsets,
-)
+from millstream.broker.client.offsets import CommittedOffset, commit_each, committed_offsets, list_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 pytestmark = pytest.mark.mostly_exhaustive
 

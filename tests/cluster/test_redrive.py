@@ -17,11 +17,10 @@ from millstream.broker.client.client import Bootstrap, Client, parse_addresses
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.dead_letters import DeadLetterQueue
 from millstream.broker.client.errors import TimedOut
-from millstream.broker.client.offsets import LATEST
 from millstream.broker.client.share_groups import set_start_offsets
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.list_offsets import ListOffsetsRequest
+from millstream.protocol.messages.list_offsets import LATEST, ListOffsetsRequest
 from millstream.protocol.messages.produce import ProduceRequest
 from millstream.protocol.records import Header, Record, build_batch
 

@@ -14,14 +14,13 @@ from typing import TypeVar
 from millstream.broker.coordination import batches
 from millstream.broker.durability import replace_journal
 from millstream.broker.extensions.backup.manifest import JOURNAL
-from millstream.broker.log import AppendOrigin, LogManager, PartitionLog, TopicIdPartition
+from millstream.broker.log import CREATION_ID_END, AppendOrigin, LogManager, PartitionLog, TopicIdPartition
 from millstream.broker.metadata import MetadataImage, PartitionChangeRecord, PartitionImage, has_files
 from millstream.broker.partition import HighWatermarkCheckpoint
 from millstream.protocol.records import BatchHeader, iterate_batches
 from millstream.wal import Journal, OsFilesystem
 
 READ_BYTES = 1024 * 1024
-CREATION_IDS = 2**63
 
 R = TypeVar("R")
 
@@ -126,7 +125,9 @@ class RestoredLogs:
 
 def _open(directory: str) -> tuple[LogManager, Journal]:
     filesystem = OsFilesystem()
-    logs = LogManager(filesystem, directory, new_creation_id=partial(random.SystemRandom().randrange, 1, CREATION_IDS))
+    logs = LogManager(
+        filesystem, directory, new_creation_id=partial(random.SystemRandom().randrange, 1, CREATION_ID_END)
+    )
     journal = Journal.open(filesystem, f"{directory}/{JOURNAL}")
     logs.find_synced(journal)
     logs.load_all()

@@ -7,12 +7,13 @@ from typing import NamedTuple
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.mirrors import PartitionStatus, TopicStatus
-from millstream.broker.client.offsets import LATEST, FoundOffset, list_offsets
+from millstream.broker.client.offsets import FoundOffset, list_offsets
 from millstream.broker.extensions.mirrors.link import Link, require_same_cluster
 from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
 from millstream.broker.metadata import MetadataImage, MirrorState
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.list_offsets import LATEST
 
 
 class Missing(NamedTuple):

@@ -28,7 +28,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STALLED, MirrorStatus, PartitionStatus, Skipped, TopicStatus
-from millstream.broker.client.offsets import LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.transactional_producer import BatchRefused
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.mirrors.outgoing_groups import GroupRefresher, copy_all_but_topics
@@ -43,6 +43,7 @@ from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.services import Services
 from millstream.broker.services.own_client import own_client
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
+from millstream.protocol.messages.list_offsets import LATEST
 
 logger = logging.getLogger(__name__)
 

@@ -26,11 +26,12 @@ import msgspec
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.mirrors import TABLE_TOPIC
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.extensions.mirrors.outgoing_records import Run
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import uuid_text
 from millstream.protocol import TopicPartition
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 
 RUNS_MAX = 2000

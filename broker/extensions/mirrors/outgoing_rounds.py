@@ -26,7 +26,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import FETCH_BYTES, fetch
 from millstream.broker.client.errors import ClientError, TimedOut
 from millstream.broker.client.mirrors import TABLE_TOPIC
-from millstream.broker.client.offsets import EARLIEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.transactional_producer import (
     TRANSACTION_TIMEOUT_MS,
     BatchRefused,
@@ -49,6 +49,7 @@ from millstream.broker.extensions.mirrors.portions import GOAL_S, Portion
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.messages.list_offsets import EARLIEST
 from millstream.protocol.records import Record
 
 logger = logging.getLogger(__name__)

@@ -15,7 +15,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.extensions.mirrors.outgoing_offsets import Entry, PartitionOffsets, read_table
 from millstream.broker.extensions.mirrors.outgoing_records import BATCH_BYTES_MAX, Run
 from millstream.broker.extensions.mirrors.outgoing_rounds import Lasting, Rounds, SentPartition
@@ -34,6 +34,7 @@ from millstream.broker.extensions.mirrors.sync_schemas import send_schemas
 from millstream.broker.metadata import NO_LEADER, MetadataImage, TopicImage, is_internal
 from millstream.broker.metadata_log import uuid_text
 from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 # The table is written in batches of up to 64 KB, whatever the default of the target.
 TABLE_CONFIGS = {"cleanup.policy": "compact", "max.message.bytes": "1048588"}

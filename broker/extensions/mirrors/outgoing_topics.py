@@ -14,7 +14,7 @@ from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.consumer import fetch_batch
 from millstream.broker.client.errors import check
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.topics import add_partitions, create_topic
 from millstream.broker.extensions.mirrors.remarks import Remarks, Skip, name_first
 from millstream.broker.extensions.mirrors.setting_rules import Configs, Difference, copy_settings, deletes_more, is_own
@@ -23,6 +23,7 @@ from millstream.broker.metadata import MetadataImage, MirrorState, TopicImage, i
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import read_batch_header
 
 # Older brokers do not have a default for the number of replicas (KIP-464).

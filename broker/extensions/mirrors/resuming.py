@@ -17,7 +17,7 @@ from functools import partial
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, end_alike
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.controller.mirrors import ResumeFailed
 from millstream.broker.extensions.mirrors.compacted_history import Side, have_same_history
 from millstream.broker.extensions.mirrors.partition_states import DELETED, Report
@@ -27,6 +27,7 @@ from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.sync import on_both
 from millstream.broker.metadata import NO_LEADER, MirrorState
 from millstream.protocol import TopicPartition
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 logger = logging.getLogger(__name__)
 

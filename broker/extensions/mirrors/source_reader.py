@@ -20,14 +20,15 @@ from dataclasses import dataclass
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.consumer import add_in_order
 from millstream.broker.client.errors import ClientError, check
-from millstream.broker.client.offsets import EARLIEST, LATEST
 from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.extensions.mirrors.batches import pieces_of
 from millstream.broker.extensions.mirrors.portions import Portion
 from millstream.broker.platform.core_sharing import run_on_any_core
-from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
+from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 from millstream.protocol.messages.list_offsets import (
+    EARLIEST,
+    LATEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
@@ -59,8 +60,6 @@ FETCH_BY_ID_MIN_VERSION = 13
 # The first version with current leader epochs in requests.
 FENCING_MIN_VERSION = 2
 
-PartitionKey = tuple[str, int]
-
 
 @dataclass(slots=True, eq=False)
 class Position:
@@ -86,7 +85,7 @@ class Position:
     may_overlap: bool = False
 
     @property
-    def key(self) -> PartitionKey:
+    def key(self) -> TopicPartition:
         return self.topic, self.partition
 
 
@@ -191,7 +190,7 @@ class SourceReader:
         self._portion = Portion(FIRST_ANSWER_BYTES, limits.response_bytes)
         self._deliver = deliver
         self._changed = threading.Condition()
-        self._positions: dict[PartitionKey, Position] = {}
+        self._positions: dict[TopicPartition, Position] = {}
         self._unstored_bytes = 0
         self._is_stopped = False
         self._connection: Connection | None = None

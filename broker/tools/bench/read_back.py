@@ -13,10 +13,10 @@ from typing import Protocol
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import fetch
 from millstream.broker.client.errors import Unreachable, check
-from millstream.broker.client.offsets import LATEST
 from millstream.broker.tools.bench.cluster import BenchError, topic_offsets
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import PartitionData
+from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import BatchHeader, read_batch_header
 
 FETCH_BYTES = 16 << 20

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Address
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.offsets import EARLIEST, LATEST
 from millstream.broker.client.topics import create_topic, delete_topic
 from millstream.broker.tools.bench.cluster import BenchError, new_client, topic_offsets, wait_for_leaders
 from millstream.broker.tools.bench.librdkafka import import_confluent_kafka
@@ -30,6 +29,7 @@ from millstream.broker.tools.bench.results import BenchResult, Observer, SilentO
 from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
 from millstream.broker.tools.bench.verify import Account, Verification, verify
 from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 # With acks=0, how long to wait at the end until all records have arrived.
 ACKS_0_WAIT_S = 10.0

@@ -11,16 +11,7 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import check
-from millstream.broker.client.offsets import (
-    EARLIEST,
-    EARLIEST_LOCAL,
-    LATEST,
-    LATEST_TIERED,
-    MAX_TIMESTAMP,
-    end_offsets,
-    first_offsets,
-    list_offsets,
-)
+from millstream.broker.client.offsets import end_offsets, first_offsets, list_offsets
 from millstream.broker.client.topics import add_partitions
 from millstream.broker.client.topics import create_topic as send_create
 from millstream.broker.client.topics import delete_topics as send_delete
@@ -40,6 +31,7 @@ from millstream.broker.tools.cli.topic_patterns import Matching, chosen_topics, 
 from millstream.protocol import KafkaError
 from millstream.protocol.config_numbers import ConfigSource
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
+from millstream.protocol.messages.list_offsets import EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, MAX_TIMESTAMP
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 NO_LEADER = -1

@@ -97,7 +97,8 @@ class ClusterClient:
     def records(self, topic: str) -> list[Record]:
         """All committed records of a topic, partition by partition: `cluster.records("orders")`."""
         from millstream.broker.client.consumer import Progress, consume
-        from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+        from millstream.broker.client.offsets import list_offsets
+        from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
         def read(client: Client) -> list[Record]:
             partitions = [(topic, partition) for partition in client.partitions(topic)]

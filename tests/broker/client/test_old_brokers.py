@@ -16,7 +16,7 @@ from millstream.broker.client.comparing import Log, end_alike
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.group_consumer import GroupConsumer
 from millstream.broker.client.groups import delete_group, describe_group, group_lag, list_groups
-from millstream.broker.client.offsets import EARLIEST, LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.topics import create_topic, delete_topic
 from millstream.broker.security.client_config import client_security
@@ -24,6 +24,7 @@ from millstream.protocol import ApiKey, ErrorCode, encode
 from millstream.protocol.framing import frame
 from millstream.protocol.headers import decode_request_header, response_header
 from millstream.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 

@@ -18,7 +18,8 @@ from millstream.broker.client.mirrors import (
     describe_mirrors,
     send_command,
 )
-from millstream.broker.client.offsets import LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
+from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import LOG_OVERHEAD, read_batch_header
 
 NAME = "main"

@@ -15,14 +15,13 @@ from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.groups.share_offsets import ALTER_OFFSETS_VERSION, alter_request
-from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX
 from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC
-from millstream.broker.services.end_offsets import LATEST
 from millstream.broker.text import count_text
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
@@ -37,6 +36,7 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteResponse,
 )
 from millstream.protocol.messages.groups import DeleteGroupsRequest, DeleteGroupsResponse
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.share_groups import (
     AlterShareGroupOffsetsResponse,
     DeleteShareGroupOffsetsRequest,

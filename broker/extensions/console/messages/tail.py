@@ -16,15 +16,16 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from millstream.broker.extensions.console.messages.found_records import FoundRecord
 from millstream.broker.extensions.console.messages.message_section import message_row
 from millstream.broker.extensions.console.messages.messages import MessageQuery, Search, positions_text, present
-from millstream.broker.extensions.console.messages.topic_client import EARLIEST, QuotaWait, TopicClient
+from millstream.broker.extensions.console.messages.topic_client import QuotaWait, TopicClient
 from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_framing import schema_names
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.services.end_offsets import LATEST, Connect
+from millstream.broker.services.end_offsets import Connect
 from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 MESSAGES_PER_EVENT = 50
 # With a search, so many messages of each partition are examined for one event.

@@ -16,12 +16,13 @@ from millstream.broker.services.end_offsets import CONSUMER, LIST_OFFSETS_VERSIO
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from millstream.protocol.messages.list_offsets import ListOffsetsResponse
+from millstream.protocol.messages.list_offsets import (
+    ListOffsetsResponse,
+)
 from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.messages.topics import DeleteRecordsResponse
 from millstream.protocol.records import Compression, Record, build_batch
 
-EARLIEST = -2
 DELETE_RECORDS_VERSION = 2
 # The last version that identifies topics by name.
 FETCH_VERSION = 12

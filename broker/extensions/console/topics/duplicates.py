@@ -23,7 +23,7 @@ from millstream.broker.extensions.console.cluster.cluster_views import Duplicate
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
-from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
 from millstream.broker.extensions.console.topics.topic_actions import TIMEOUT_MS
@@ -31,8 +31,8 @@ from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.security import READ_TOPIC, WRITE_TOPIC
-from millstream.broker.services.end_offsets import LATEST
 from millstream.protocol import KafkaError
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, Record, read_batch_header
 

@@ -14,7 +14,7 @@ import msgspec
 from millstream.broker.client.offsets import found_or_end
 from millstream.broker.extensions.console.confirmation import require_name
 from millstream.broker.extensions.console.gateway.visitor import Visitor
-from millstream.broker.extensions.console.messages.topic_client import EARLIEST, TopicClient
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX, milliseconds, unused_field, whole_number
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import (
@@ -29,8 +29,8 @@ from millstream.broker.extensions.console.rendering.layout import (
 from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
 from millstream.broker.metadata import TopicImage, name_some
 from millstream.broker.network.http import HttpError
-from millstream.broker.services.end_offsets import LATEST
 from millstream.broker.text import count_text
+from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 Partition = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
 Offset = Annotated[int, msgspec.Meta(ge=0, le=OFFSET_MAX)]

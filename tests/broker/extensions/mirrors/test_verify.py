@@ -17,7 +17,7 @@ from support.processes.confluent import consumer, create_topic, deliver, produce
 from support.waiting import wait_until
 
 from millstream.broker.client.comparing import Log
-from millstream.broker.client.offsets import LATEST, commit_offsets
+from millstream.broker.client.offsets import commit_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.extensions.mirrors.settings import parse_settings
 from millstream.broker.extensions.mirrors.verify import Verifier
@@ -25,6 +25,7 @@ from millstream.broker.extensions.mirrors.verify_compacted import SEARCHED_OFFSE
 from millstream.broker.extensions.mirrors.verify_records import Cleanup, Comparison, Side, Stretch
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
+from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import build_batch, iterate_batches, read_records
 
 pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]

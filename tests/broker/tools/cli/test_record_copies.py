@@ -13,12 +13,13 @@ from support.processes.broker_process import BrokerProcess
 
 from millstream.broker.client.consumer import Progress, consume
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.offsets import LATEST, list_offsets
+from millstream.broker.client.offsets import list_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.extensions.schemas.record_lines import InputFormat, InputRecord, line_parser
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.broker.tools.cli.record_formats import Format, formatter
+from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import Record
 
 PARTITIONS = 3

@@ -12,11 +12,11 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 
 from millstream.broker.client.connection import Connection
-from millstream.broker.client.offsets import EARLIEST, commit_offsets, list_offsets
+from millstream.broker.client.offsets import commit_offsets, list_offsets
 from millstream.broker.client.producer import Producer
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
-from millstream.protocol.messages.list_offsets import ListOffsetsRequest
+from millstream.protocol.messages.list_offsets import EARLIEST, ListOffsetsRequest
 
 pytestmark = pytest.mark.slow
 
