@@ -27,7 +27,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.primitives import ZERO_UUID, TopicIdPartition, TopicPartition
 from millstream.protocol.schema import Message, Request, Response, Struct
 
-# None of the modules above imports a parser that can be compiled.
+# The finder must be installed before the first compiled parser is imported. The imports above load none.
 if IS_COMPILED:
     sys.meta_path.insert(0, CompiledFinder())
 

@@ -38,7 +38,7 @@ def produce_response(
     for topic, numbers in topics:
         layout, head = _topic_layout(version, topic, len(numbers) // 4)
         topic_responses.append(_packed(version, layout, (head,), len(head), numbers))
-    # The end has the throttle time and the tagged fields of the message.
+    # `end` is the bytes after the last topic: the throttle time and the tagged fields of the message.
     head, end = _message_head(is_flexible, len(topics)), _MESSAGE_END[is_flexible]
     size = 4 + len(head) + sum(map(len, topic_responses)) + len(end)
     return b"".join((_SIZE_AND_CORRELATION_ID.pack(size, correlation_id), head, *topic_responses, end))

@@ -38,7 +38,7 @@ from millstream.wal.segment_file import (
 Sync = Callable[[], None]
 
 
-# Limit of the entries that are acknowledged, but not written yet.
+# How many optional entries (see `enqueue_reference`) may be acknowledged before they are written.
 _OPTIONAL_ENTRIES_MAX = 32
 
 # Trimmed segments above this many times `segment_bytes` (they hold one huge commit) are deleted, not kept as spares.
@@ -94,7 +94,8 @@ class Journal:
         self._next_sequence = recovered.next_sequence
         self._queue: deque[QueuedEntry] = deque()
         self._failure: str | None = None
-        # By sequence: the sync that must come before the entry, and the size of the data it refers to.
+        # For each queued entry of `enqueue_reference`: its sequence, the sync that must run before it is written, and
+        # the size of the data it refers to.
         self._references: deque[tuple[int, Sync, int]] = deque()
         # The last entry that must be written before it is acknowledged.
         self._required_sequence = 0
@@ -102,7 +103,7 @@ class Journal:
         self._synced_sequence = 0
         # Size of the synced data whose entries are not written yet.
         self._unwritten_bytes = 0
-        # The active segment ends with this entry, if it has it. See `end_segment`.
+        # The sequence after which a new segment must begin. `end_segment` sets it.
         self._last_of_segment = 0
         # A spare is prepared only once. Afterwards trimmed segments serve as spares.
         self._may_prepare = limits.spare_segments_max > 0
@@ -245,12 +246,14 @@ class Journal:
         active = self._active
         try:
             if has_references and active.version < REFERENCES_VERSION:
-                # Earlier versions of this program then refuse the journal instead of misreading it.
+                # Begin a segment with the newer format version. Versions of this program that do not know references
+                # then refuse the journal instead of misreading it.
                 active = self._roll(REFERENCES_VERSION)
-                # The former segment may have been the prepared one, and the new one grows with each commit.
+                # Allow another zero-filled spare: the segment that just ended may have used up the first one.
                 self._may_prepare = self.limits.spare_segments_max > 0
             elif not active.is_empty and self._must_roll(active, frame):
-                # After references, more will follow soon. They would need yet another segment.
+                # If references are in use, give the new segment their format version. Otherwise the next reference
+                # would force another roll.
                 will_refer = has_references or active.referenced_bytes > 0
                 active = self._roll(REFERENCES_VERSION if will_refer else FORMAT_VERSION)
             active.write_frame(frame)
@@ -269,8 +272,9 @@ class Journal:
         full = self._active
         # Every frame of `full` is durable: a commit returns only after its sync.
         new = self._directory.create_segment(self.durable_sequence + 1, version)
-        # `_sealed` changes first, see `_segments`.
-        if not full.is_empty:  # otherwise the new segment has replaced it
+        # Update `_sealed` before `_active`, so that `_segments` on another thread misses no segment.
+        # An empty segment has the same file name as the new one, which has replaced it.
+        if not full.is_empty:
             self._sealed.append(SealedSegment(full.first_sequence, full.position, full.version, full.referenced_bytes))
         self._active = new
         full.close()

@@ -60,7 +60,7 @@ class Coordinators:
             fresh_id=lambda: str(uuid.UUID(bytes=core.new_uuid())),
         )
         self.transaction_channel = BrokerChannel(metadata.connection_to)
-        # Closed in this order.
+        # What `close_channels` closes, in the order of this list.
         self._channels: list[BrokerChannel | ShareStateClient | SharePartitionManager | Reminders] = [
             self.transaction_channel
         ]

@@ -1,4 +1,4 @@
-"""What all parts of a node use."""
+"""`NodeCore`: the basic objects that all parts of a node share, such as the clock and the event loop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from millstream.broker.platform.platform import Platform
 
 @dataclass(frozen=True, slots=True)
 class NodeCore:
-    """The node creates it first, and passes it to everything that it builds."""
+    """The objects that all parts of a node share. The node creates this first, and passes it to each part."""
 
     dynamic_config: DynamicConfig
     platform: Platform

@@ -224,7 +224,8 @@ class Housekeeping:
         if log.failure:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
         if log is self._compacting:
-            # The compaction would have to start again, and a long one would never end.
+            # Postpone retention until the running compaction ends. Deleting segments would restart the compaction, and
+            # a long one would never finish.
             self._postponed_retention = partition
             return False
         try:
@@ -319,7 +320,8 @@ class Housekeeping:
     async def prepare_replacement(self, log: PartitionLog) -> None:
         if log is self._compacting:
             async with self._compaction_lock:
-                pass  # no other compaction of this log begins
+                # Only wait for the running compaction. `repairing` keeps the next one from beginning.
+                pass
         async with self._checkpoint_lock:
             if log.is_dirty:
                 await self._sync(self._logs.begin_checkpoint_steps(0, [log]))
@@ -361,11 +363,13 @@ class Housekeeping:
 
         On a disk that is nearly full, files do not wait for `file.delete.delay.ms`."""
         if self._logs.disk.reserve.is_in_use:
-            # Operators delete records or shorten the retention now. Segments stay until a checkpoint.
+            # The disk is full. Apply retention and request a checkpoint at once, so that an operator who deletes
+            # records or shortens the retention frees space quickly. Deleted segments stay on disk until a checkpoint.
             await self.apply_retention()
             self._checkpoint_due_ms = 0
         directory, state = self._logs.data_directory, DiskState()
-        with suppress(OSError):  # the health checks report it
+        # An unreadable disk is ignored here, because the health checks report it.
+        with suppress(OSError):
             state = DiskState(self._filesystem.free_bytes(directory), self._filesystem.total_bytes(directory))
         due = self._logs.take_deleted(self._clock.now_ms(), at_once=state.is_full or state.is_nearly_full)
         if due:

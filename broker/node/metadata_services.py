@@ -168,7 +168,8 @@ class MetadataServices:
         senders = self.controller_senders
         if senders is not None and senders.refused and not self.services.state.serves_clients:
             advice = "add it to super.users"
-            if senders.refused == ANONYMOUS:  # only with TLS
+            # Controllers are only anonymous on a TLS listener that does not ask for their certificate.
+            if senders.refused == ANONYMOUS:
                 prefix = f"listener.name.{self._config.controller_listener_names[0].lower()}"
                 advice = f"set {prefix}.ssl.client.auth=required, and add the name in their certificate to super.users"
             self._on_unusable_settings(

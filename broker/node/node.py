@@ -56,7 +56,7 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# How often the log gets what is wrong with this node.
+# How often the node checks its health and logs the problems.
 HEALTH_CHECK_S = 60.0
 # At shutdown, how long the leadership stays here because requests wait for followers. If it moved, they would get an
 # error.
@@ -160,7 +160,8 @@ class Node:
         self._partitions.prepare_shutdown()
         if self._metadata_services.lifecycle.other_active_brokers:
             await self._hand_over()
-        # Before the listeners, which wait for the responses to all requests of group members.
+        # Close the coordinators first, which answers the waiting requests of group members. The listeners cannot finish
+        # until those have their responses.
         self._coordinators.registry.close()
         await self._finish_requests()
         self._coordinators.close_channels()
@@ -238,7 +239,8 @@ class Node:
         logs = self._storage.logs
         logs.keeps_unassigned = not self._metadata_offset.is_covered_by(image)
         yield from self._partitions.on_metadata_update(everything, image)
-        # With this image: a later one may lack topics that were deleted in the meantime and whose logs are still open.
+        # Pass `image`, not the current one. That may lack topics that were deleted meanwhile, whose logs are still open
+        # and would be taken for strays.
         self._partitions.set_aside_strays(image)
         if logs.unassigned:
             self._metadata_offset.set_uncertain()

@@ -90,7 +90,7 @@ class OptionalParts:
     def add_tiering(
         self, core: NodeCore, metadata: MetadataServices, partitions: PartitionTable
     ) -> TieredStorage | None:
-        """`PartitionServices` starts and stops it, together with replication."""
+        """Build tiered storage, if it is on. `PartitionServices` starts and stops it, together with replication."""
         self._tiering = build_tiering(core, partitions, metadata)
         return self._tiering
 
@@ -158,7 +158,9 @@ class OptionalParts:
         serve_clients: Callable[[], Awaitable[None]],
         stop_requested: asyncio.Event,
     ) -> None:
-        """The set-up decides when the listeners open. Raises ConfigError if the cluster refuses it."""
+        """Apply the set-up file, if there is one. Raises ConfigError if the cluster refuses it.
+
+        The set-up calls `serve_brokers` and `serve_clients` when their listeners may open."""
         if self._setup is None:
             return
         from millstream.broker.extensions.setup.node_setup import NodeSetup

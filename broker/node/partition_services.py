@@ -127,7 +127,8 @@ class PartitionServices:
         await self.log_checks.stop()
         if self.tiering is not None:
             await self.tiering.stop()
-        await self._directory_sync.stop()  # before those whose batches wait for it
+        # Stop the directory sync before `large_batches`, whose batches may wait for it.
+        await self._directory_sync.stop()
         await self.large_batches.stop()
         await self._replication.stop()
         await self._truncation_queue.stop()

@@ -88,7 +88,7 @@ def _new_loop() -> asyncio.AbstractEventLoop:
 
 
 def warn_of_interpreter_lock() -> None:
-    """A package without support for free-threaded Python switches the interpreter's lock on when it is imported."""
+    """Warn if free-threaded Python runs with the GIL. Importing a package that needs the GIL switches it on."""
     if "t" in sys.abiflags and getattr(sys, "_is_gil_enabled", bool)():
         logger.warning(
             "this free-threaded Python runs with the interpreter's lock, so threads wait for each other: a package "

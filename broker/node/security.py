@@ -69,7 +69,7 @@ class NodeSecurity:
         self._config = config
         self._publisher = publisher
         self._listeners: dict[Listener, str] = {}
-        # By listener. Their settings cannot change at run time.
+        # The sources of OAUTHBEARER keys, by listener name. Their settings cannot change at run time.
         self._token_keys: dict[str, TokenKeySource] = {}
         self._loop = asyncio.get_running_loop()
         token_secret = config().delegation_token_secret_key
@@ -149,8 +149,9 @@ class NodeSecurity:
             return None if self._token_logins is None else self._token_logins.find(mechanism, token_id)
 
         def new_exchange() -> ScramServer:
-            # For the invented credentials of unknown users. All nodes have the same, also after a restart. Otherwise a
-            # client could compare two nodes. The secret is derived from a key that only nodes know.
+            # Unknown users get invented credentials, so that a client cannot find out which users exist. These must be
+            # equal on all nodes and after a restart. So they are derived from the oldest stored credential, whose key
+            # only the nodes know.
             oldest = next(iter(self._publisher.image.scram_credentials.values()), None)
             return ScramServer(
                 mechanism,
@@ -288,7 +289,7 @@ def peer_security(
         service = security.settings.sasl_kerberos_service_name or re.split("[/@]", module.keytab[0])[0]
         return ClientSecurity(context, login_with_kerberos(service, module.keytab))
     if module is None or module.login is None:
-        # A cluster of one node does not need it.
+        # No login is configured. Return the problem instead of raising it: a cluster of one node needs no login.
         usable = [each for each in security.settings.sasl_enabled_mechanisms if each in PASSWORD_MECHANISMS]
         other = f"{key_of_mechanism}={usable[0]}, and " if usable and mechanism not in usable else ""
         key = f"listener.name.{security.name.lower()}.{(usable[0] if other else mechanism).lower()}.sasl.jaas.config"

@@ -49,7 +49,7 @@ from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
 METADATA, JOURNAL = "metadata", "journal"
 # A start writes a few small files, and the first entries of the metadata log.
 FREE_BYTES_MIN = 256 * 1024
-# Only data directories of Apache Kafka have them.
+# Names of files that identify a data directory of Apache Kafka.
 KAFKAS_NAMES = frozenset({"__cluster_metadata-0", "bootstrap.checkpoint"})
 
 
@@ -105,7 +105,7 @@ async def check_start(
 def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
     """The node joins a cluster without a metadata log. Let the others treat its directory as a new one."""
     if filesystem.exists(f"{found.path}/{METADATA}"):
-        # It has no entry of any cluster. Earlier versions left such a log when they refused to start.
+        # This metadata log has no entry of any cluster. Earlier versions left such a log when they refused to start.
         filesystem.remove_directory(f"{found.path}/{METADATA}")
     if found.properties is not None and not found.cluster_id:
         filesystem.remove(f"{found.path}/meta.properties")
@@ -206,7 +206,7 @@ async def _find_cluster(found: DataDirectory, config: BrokerConfig, platform: Pl
 
 
 def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
-    """What is missing, and the ways out."""
+    """The error message for a lost metadata log: what is missing, and what the operator can do."""
     path, count = found.path, len(found.partitions)
     missing = METADATA if found.cluster_id else f"{METADATA} and meta.properties"
     has = f"has {count} partitions (such as {found.partitions[0]})" if count else "is that of a controller"
@@ -220,7 +220,9 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
 
 
 def make_room(filesystem: Filesystem, path: str, reserve: DiskReserve) -> None:
-    """The first change of a start. On a full disk, remove what is not needed, and then use the reserve."""
+    """Free space if the disk is full: remove files that are not needed, and then use the reserve.
+
+    This is the first step of a start that changes the disk."""
     if filesystem.exists(path) and filesystem.free_bytes(path) < FULL_BYTES:
         remove_paths(filesystem, _unneeded(filesystem, path))
     reserve.release_for_start()

@@ -75,7 +75,7 @@ def open_storage(
     if reserve is not None:
         logs.disk.reserve = reserve
     journal_path, limits = f"{data}/journal", JournalLimits.named(config.journal_profile)
-    # A missing journal is only created when `may_lack_records` has noticed that.
+    # Do not create a missing journal yet: `may_lack_records` must first see that it is missing.
     journal = Journal.open(filesystem, journal_path, limits) if filesystem.exists(journal_path) else None
     if journal is not None:
         logs.find_synced(journal)
@@ -104,7 +104,8 @@ def open_storage(
     if flush != "os":
         logs.name_returned(journal)
     if flush != "commit" or not logs.offline:
-        # Offline partitions may have records that are not in the journal. The next start must know it, too.
+        # With `flush=commit` this removes the boot id file. That must wait while partitions are offline: they may have
+        # records that are not in the journal, and the next start must still detect a power failure.
         store_boot_id(filesystem, data, boot_id, flush=flush)
     return Storage(logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records)
 
@@ -209,7 +210,8 @@ class MetadataOffsetCheckpoint:
             finally:
                 file.close()
         except OSError as error:
-            # Older metadata is then taken for newer. Partitions that it lacks are set aside, and can be put back.
+            # Not fatal. At worst, a later start trusts outdated metadata and sets aside the partitions that it lacks.
+            # An operator can move their directories back.
             logger.info("could not write %s: %s", self._path, error)
 
 

@@ -64,7 +64,8 @@ class GroupCommit:
     def write_out(self) -> None:
         """Write the appends of this iteration now, then wake the committer."""
         if not self._to_write and not self._waiters:
-            return  # a fetcher has already written them: do not wake the committer again
+            # A fetcher has already called `write_out` in this iteration. Do not wake the committer again.
+            return
         # What is appended from now on, for example after a failed write, belongs to the next iteration.
         partitions, self._to_write = self._to_write, []
         waiters, self._waiters = self._waiters, []

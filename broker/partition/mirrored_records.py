@@ -50,7 +50,7 @@ class MirroredRecords:
         Raises KafkaError or StorageError."""
         log, appended_end, self._appended_end = self._partition.log, self._appended_end, -1
         if appended_end not in (-1, log.log_end_offset):
-            # The next records would follow after a gap.
+            # The log has dropped the records of the last append, so these would follow after a gap.
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk refused records, so they are fetched again")
         try:
             log.appender.append_as_follower(records)
@@ -82,7 +82,7 @@ class MirroredRecords:
                 await in_worker(sync.run)
 
     def journal(self) -> None:
-        """Let the journal have what was appended, at the end of this event-loop iteration."""
+        """Schedule the journal entry of the appended records for the end of this event-loop iteration."""
         self._unjournalled_bytes = 0
         if self._partition.log.has_pending:
             self._host.schedule_write(self._partition)

@@ -213,7 +213,8 @@ class Partition:
                 records, leader_epoch=role.leader_epoch, now_ms=now_ms, origin=origin, validated=validated
             )
         except BatchTooLarge:
-            raise  # not a refusal: it comes again from `LargeBatches`
+            # Not a refusal: `LargeBatches` validates the batch and then calls `append` again.
+            raise
         except KafkaError:
             self.log.batch_refused(records)
             raise

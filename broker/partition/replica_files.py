@@ -37,8 +37,8 @@ class ReplicaFiles:
     def __init__(self, logs: LogManager, node_id: int, high_watermarks: Mapping[TopicIdPartition, int]) -> None:
         self._logs = logs
         self._node_id = node_id
-        # A directory that was put back may lack what the node has replicated since. That may be newer than the
-        # checkpoint.
+        # An operator may have restored a partition's directory after the node had used a new one in its place. The
+        # restored log must reach the end of that replacement, which may be beyond the checkpointed high watermark.
         ends = {key: max(end, high_watermarks.get(key, 0)) for key, end in logs.replaced_ends.items()}
         expected = {**high_watermarks, **ends}
         # The offset up to which each replica that lost records had them.
@@ -103,8 +103,9 @@ class ReplicaFiles:
             return False
         if assigned.leader == NO_LEADER:
             return True
-        # An older controller elects this replica although it lost its files. An unclean election accepts the loss, but
-        # during the start, the last one may be older than the loss.
+        # A controller of an older version may elect this replica although it lost its files. Only an unclean election
+        # accepts that loss. Until this broker has joined, the last unclean election may be older than the loss, so it
+        # does not count.
         is_accepted = self._has_joined and assigned.unclean_leader_epoch == assigned.leader_epoch
         return assigned.leader == self._node_id and key in self.lost and not is_accepted
 

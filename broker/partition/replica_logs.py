@@ -49,9 +49,11 @@ class ReplicaLogs:
         self.offline = OfflineReplicas()
         # Called with each log that was created or opened.
         self.on_opened: Callable[[PartitionLog], None] = _sync_at_first_write
-        # Called when `open` can create the log of a replica that has come back.
+        # Called for a replica that returns to this node, once the journal entry that names its new directory is
+        # durable. `open` can then create the log.
         self.on_named: Callable[[TopicIdPartition], None] = _open_later
-        # The creation ids of such logs: while the journal commits their entries, and during `on_named`.
+        # The creation ids of those new directories. An id is in `_announced` until its journal entry is durable, and in
+        # `_named` during the call of `on_named`.
         self._announced: dict[TopicIdPartition, int] = {}
         self._named: dict[TopicIdPartition, int] = {}
         # True until the first image is applied. A replica without a directory then lost it; later it is a new one.
@@ -108,7 +110,9 @@ class ReplicaLogs:
         return log
 
     def _comes_back(self, topic: TopicImage, assigned: PartitionImage) -> bool:
-        """Whether this follower had another directory. A leader that lost its directory does not wait."""
+        """Whether this replica is a follower that had a directory on this node before.
+
+        Its new directory must then wait for a journal entry, see the module docstring. A leader does not wait."""
         follows = assigned.leader != self._node_id and len(assigned.replicas) > 1
         is_offline = (topic.name, assigned.partition) in self._logs.offline
         return follows and not is_offline and self._logs.had_directory((topic.topic_id, assigned.partition))
@@ -163,7 +167,7 @@ class ReplicaLogs:
         key = (log.topic_id, log.partition)
         try:
             self._logs.delete(log, now_ms)
-            # So that a replay does not restore the records, even if the replica comes back later.
+            # Journal the removal, so that a replay does not restore the records, even if the replica comes back later.
             self._logs.journalled_without_log.add(key)
             self._durability.append(journal_entries.REMOVED, [journal_entries.encode_removed(*key)], _ignore_durable)
         except StorageError as error:

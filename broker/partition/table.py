@@ -201,7 +201,7 @@ class PartitionTable:
         if any(
             image.machines_of([node_id]) != delta.base.machines_of([node_id]) for node_id in delta.changed_broker_ids
         ):
-            # `min.insync.replicas` counts machines.
+            # A broker's machine has changed. That affects `min.insync.replicas`, which counts machines, not brokers.
             for partition in list(self):
                 partition.config_changed()
                 yield
@@ -372,8 +372,8 @@ class PartitionTable:
         log = self._logs.open(topic, assigned, self._log_config_of(topic.name), self._image.remote_logs.get(key))
         if log is None:
             return None
-        # The checkpointed high watermark only shows whether a directory that was put back is old. It belongs to the
-        # directory that replaced it.
+        # Ignore the checkpointed high watermark if an operator has restored this partition's directory. The value
+        # belongs to the directory that the node used while the original was missing.
         high_watermark = None if key in self._put_back else self._high_watermarks.get(key)
         partition = Partition(log, self, high_watermark=high_watermark)
         partitions = self._by_name.setdefault(topic.name, {})
@@ -450,7 +450,8 @@ class PartitionTable:
             return None
         if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
-        # A program that holds the files later finds in the segments what was written so far.
+        # While a backup holds the files, the journal must have the records. A backup that begins after this check finds
+        # them in the segments, where they are already written.
         with self._changing_files() as is_allowed:
             return committer if is_allowed else None
 

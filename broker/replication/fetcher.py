@@ -207,7 +207,8 @@ class Fetcher:
     def _why_waiting(self, followed: Followed, limit_s: float, is_catching_up: bool) -> str:
         """Returns why the partition makes no progress. Empty if it has all records, or has a good reason to wait."""
         log = followed.partition.log
-        # A retry that succeeds gets no response if there is nothing new.
+        # Earlier failures only count while a retry is pending. After a successful retry the count may stay, because the
+        # response leaves out a partition without new records.
         is_retrying = followed.retry is not None or followed in self._to_fetch or followed.last_request > self._answered
         if followed.failures and is_retrying:
             return followed.last_problem
@@ -384,13 +385,15 @@ class Fetcher:
             self._back_off(followed, str(error))
             return
         if log.log_start_offset != start_offset and followed not in self._storing:
-            self._to_fetch[followed] = None  # the leader waits for this (DeleteRecords)
+            # Report the new log start offset with another fetch. A DeleteRecords request at the leader waits for it.
+            self._to_fetch[followed] = None
 
     def _overlaps(self, followed: Followed, data: PartitionData) -> None:
         """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""
         log, first = followed.partition.log, read_batch_header(data.records or b"")
         if followed in self._storing or log.log_end_offset != followed.fetch_offset:
-            return  # the response to an earlier fetch: this log has them already, and fetches again
+            # This answers an earlier fetch. The log already has these records, and another fetch follows.
+            return
         has_only_deleted = log.log_end_offset <= max(log.log_start_offset, data.log_start_offset)
         if not has_only_deleted or first.last_offset < log.log_end_offset:
             raise KafkaError(
@@ -443,7 +446,7 @@ class Fetcher:
         is_outside = not data.log_start_offset <= end_offset <= data.high_watermark
         if code is ErrorCode.OFFSET_OUT_OF_RANGE and data.log_start_offset >= 0 and is_outside:
             if data.log_start_offset <= end_offset:
-                # The leader has not deleted these records, but lost them.
+                # The leader has lost its records instead of deleting them, so this follower may have to keep its own.
                 require_accepted(followed.partition, data.log_start_offset, data.high_watermark)
             restart_at(followed.partition, data.log_start_offset)
             self._storing.add(followed)
@@ -486,5 +489,6 @@ class Fetcher:
             self._to_fetch[followed] = None
             self._send_soon()
         else:
-            # The batches before an invalid one were appended. A fetch would acknowledge them.
+            # Appended batches are not durable yet, such as those before an invalid one. Wait, because a fetch would
+            # acknowledge them.
             followed.retry = self._loop.call_later(BACKOFF_S_MIN, self._retry, followed)

@@ -42,7 +42,7 @@ class Followed:
         # Number of the last request that contained this partition. Responses to earlier requests are ignored: the
         # replica may have been removed and created again since.
         self.last_request = NEVER
-        # Whether it had every committed record, according to the leader's last response.
+        # Whether this replica had every committed record, according to the leader's last response.
         self.has_all = False
         self.failures = 0
         # The last logged problem, so that each is logged once.

@@ -80,7 +80,8 @@ class BulkAppends:
         try:
             mirrored.append(records)
         except KafkaError:
-            mirrored.journal()  # the batches before the invalid one
+            # The batches before the invalid one were appended, and must still become durable.
+            mirrored.journal()
             raise
         if mirrored.needs_sync:
             syncing = self._loop.create_task(_journal_synced(mirrored))

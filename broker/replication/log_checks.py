@@ -35,7 +35,7 @@ INTERVAL_CHECK_S = 10.0
 SUSPICIONS_APART_S = 5.0
 RETRY_S_MIN = 0.5
 RETRY_S_MAX = 30.0
-# How often a command checks a segment that changes in the meantime.
+# How many times `check_now` tries to check a segment that keeps changing during the check.
 ATTEMPTS_MAX = 5
 
 
@@ -87,7 +87,7 @@ class LogChecks:
         self._suspected: dict[Segment, PartitionLog] = {}
         self._to_report: dict[Partition, tuple[int, int]] = {}
         self._to_repair: dict[Partition, None] = {}
-        # When a suspicion was last followed up.
+        # When each suspected segment was last checked, and each partition's damage was last reported to its leader.
         self._followed_up_s: dict[Segment | Partition, float] = {}
         self._damaged: dict[Partition, _Damaged] = {}
         self._checking = Drainer("suspected segments", self._check_suspected, loop=loop)
@@ -137,7 +137,7 @@ class LogChecks:
             return
         self._last_round_s = self._loop.time()
         logs = [partition.log for partition in self._partitions]
-        # A node that never finishes a round begins each one somewhere else.
+        # Begin each round at an arbitrary log, so that all get checked even if the node restarts before a round ends.
         first = self._partitions.clock.now_ms() % max(1, len(logs))
         for log in logs[first:] + logs[:first]:
             for segment in list(log.segments):
@@ -157,7 +157,8 @@ class LogChecks:
         """Pause after a step to keep to `log.check.bytes.per.second`.
 
         A short step counts as a full one: small batches cost more processor time for each byte."""
-        await asyncio.sleep(max(size_bytes, STEP_BYTES) / self._config().log_check_bytes_per_second)  # the rate itself
+        # This sleep enforces the rate limit. It does not wait for anything.
+        await asyncio.sleep(max(size_bytes, STEP_BYTES) / self._config().log_check_bytes_per_second)
 
     def _suspect(self, log: PartitionLog, offset: int) -> None:
         partition = self._partitions.find_by_id(log.topic_id, log.partition)

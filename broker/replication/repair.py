@@ -188,7 +188,7 @@ class Repair:
             for node_id in self._sources:
                 await self._fill_from(node_id, filling, accepts_gaps=False)
         if may_have_gaps and not filling.is_done and not self._lacks_answer:
-            # A replica that has committed these offsets knows that the missing ones have no records.
+            # Try again, and accept gaps: if a source has committed these offsets, those it lacks have no records.
             for node_id in list(self._differing):
                 if await self._fill_from(node_id, filling, accepts_gaps=True):
                     return True
@@ -224,7 +224,8 @@ class Repair:
         self._require_unchanged([])
         if await in_worker(looks_compacted, disk, log.active.log_path, log.active.base_offset, log.active.size_bytes):
             self._require_unchanged([])
-            log.roll()  # this replica got these batches in a catch-up from a compacted log
+            # The active segment has compacted batches, from a catch-up. Close it, so that it is replaced, too.
+            log.roll()
         segments, end_offset = log.segments[log.segments.index_of(log.log_start_offset) : -1], log.active.base_offset
         await self._upkeep.prepare_replacement(log)
         self._require_unchanged(segments)
@@ -237,7 +238,8 @@ class Repair:
                 await self._copy_segment(node_id, new, versions)
             self._require_unchanged(segments)
             self._upkeep.compact_again(log)
-            # The damaged ones last: if a swap fails, no other replica takes the mix for an intact log.
+            # Swap the damaged segments last. If a swap fails, the log then still shows damage, and no other replica
+            # takes the mix of old and new segments for an intact log.
             self._swap(sorted(news, key=lambda new: bool(new.old.damage)), "repaired")
         logger.warning("%s: copied all closed segments from node %d, which is compacted differently", log, node_id)
 
@@ -341,7 +343,8 @@ class Repair:
         self._discard(news)
 
     def _discard(self, news: list[NewSegment]) -> None:
-        if not self._log.failure:  # otherwise, the next start completes or undoes the swap
+        # A failed log keeps the new files: the next start completes or undoes the swap.
+        if not self._log.failure:
             with suppress(StorageError):  # the next start or repair removes them
                 for new in news:
                     new.discard()

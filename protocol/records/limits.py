@@ -9,7 +9,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 HEADERS_MAX = 100_000
 # The most messages in one message set of magic 0 or 1. Converting messages takes much more memory than their size.
 MESSAGES_MAX = 100_000
-# Brokers count producer ids from 0, and never reach this one. From here on, programs can choose their own.
+# The lowest producer id that a program may choose for itself. Brokers assign ids from 0 and never get this far.
 CHOSEN_PRODUCER_ID_MIN = 2**52
 
 

@@ -81,7 +81,9 @@ def read_plain_frame(data: Buffer, output: memoryview) -> int | None:
                     return None
                 room[:size] = data[start:end]
             elif first_word <= _BLOCK_BYTES or not size:
-                return None  # cramjam would also accept these bytes as a size in front of the block, but no consumer
+                # cramjam could take the first four bytes for a size in front of the block. Consumers do not read blocks
+                # that way, so leave this frame to the general reader.
+                return None
             else:
                 size = _decompress_block_into(data[start:end], room)
             if not size:

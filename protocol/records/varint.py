@@ -13,7 +13,7 @@ from millstream.protocol.primitives import Buffer
 INT64_MAX = 2**63 - 1
 INT64_MIN = -(2**63)
 
-# The number of varints in VARINTS. More would take much memory: 56 bytes for each.
+# The size of the lookup table `VARINTS`. It is small because each encoded varint takes 56 bytes.
 VARINTS_KNOWN = 1024
 
 _VARINT_BYTES_MAX = 5

@@ -4,11 +4,13 @@
 |---|---|
 | `settings`, and what else the program needs | the first message. The process waits for it |
 | `admin_ports` | the admin port of each other process, by its number. Only process 0 gets it |
+| `all_checked` | it may change its files. This is the answer to `checked` |
 | `all_joined` | it may serve clients. This is the answer to `joined` |
 
 | from a process | |
 |---|---|
 | `status` | what it is doing |
+| `checked` | its data directory allows the start. It changes no file until it gets `all_checked` |
 | `joined` | the controller has registered it |
 | `ready` | what the start message of the service shows |
 | `alive` | its event loop runs |
