@@ -59,7 +59,7 @@ class BrokerChanges:
             self.propose(records).add_done_callback(_log_failure)
             return True
         except KafkaError as error:
-            # The next controller makes the same decision.
+            # NOT_CONTROLLER is no reason to warn: the next controller makes the same decision.
             level = logging.INFO if error.code is ErrorCode.NOT_CONTROLLER else logging.WARNING
             logger.log(level, "%s: %s", failure, error.message)
             return False

@@ -71,8 +71,8 @@ class BrokerFailures:
         self._sessions = BrokerSessions()
         # Brokers that have failed and are not fenced yet, with the reason.
         self._failed: dict[int, str] = {}
-        # Brokers that registered again while the controller did not know whether the leaders of their partitions live.
-        # Another controller continues with `BrokerRegistration.awaits_leaders`.
+        # Brokers that registered again while the controller did not know whether the leaders of their partitions are
+        # alive. A new controller rebuilds this set from `BrokerRegistration.awaits_leaders`.
         self._restarted: set[int] = set()
         self._first_heartbeats: asyncio.TimerHandle | None = None
         # The task that probes the brokers that may take over from failed ones.
@@ -103,7 +103,7 @@ class BrokerFailures:
         self._checked_ms = self._clock.monotonic_ms()
         self._sessions.begin(image.brokers, self._checked_ms)
         if self._watch.deposed is not None:
-            # A majority has not received anything from the former controller for one election timeout.
+            # The former controller has been silent for an election timeout already, so its session ends sooner.
             self._sessions.shorten(self._watch.deposed, self._config().controller_quorum_election_timeout_ms)
         self._failed = dict.fromkeys(self._watch.lost, PROCESS_ENDED)
         self._first_heartbeats = self._loop.call_later(FIRST_HEARTBEATS_MAX_S, self._stop_waiting)
@@ -128,7 +128,9 @@ class BrokerFailures:
         return self._sessions.is_valid(node_id, self._clock.monotonic_ms(), self._session_timeout_ms)
 
     async def ask_brokers(self, but: int | None = None) -> None:
-        """Find out which brokers have ended without a sign. Nothing is decided on them until their next heartbeat."""
+        """Probe the brokers that seem alive, except `but`, to find those that failed without closing their connections.
+
+        A broker that does not answer counts as `silent` until its next heartbeat."""
         for node_id in await brokers_without_answer(self._probe, self._to_ask(but)):
             self._sessions.ended(node_id)
 
@@ -137,7 +139,7 @@ class BrokerFailures:
         await self._knows_brokers.wait()
 
     def _to_ask(self, but: int | None = None) -> list[BrokerRegistration]:
-        """The brokers that are supposed to be alive, except for this one."""
+        """The brokers to probe: all unfenced ones that seem alive, except this node and `but`."""
         brokers = self._changes.image.brokers
         known = brokers.keys() - self._sessions.silent(brokers) - self._failed.keys() - {self._node_id, but}
         return [brokers[node_id] for node_id in known if not brokers[node_id].fenced]
@@ -175,7 +177,7 @@ class BrokerFailures:
             if records and not self._changes.submit(
                 records, f"could not remove replicas from the in-sync sets of broker {node_id}"
             ):
-                self._sessions.ended(node_id)  # so that its next heartbeat repeats this
+                self._sessions.ended(node_id)  # its next heartbeat then counts as the first, and tries again
         self._forget_restarted_if_known()
         self._fence_failed()
 

@@ -192,7 +192,7 @@ def decide_heartbeat(
         if heartbeat.wants_fence or not is_caught_up:
             return HeartbeatDecision(is_caught_up=is_caught_up, is_fenced=True)
         if lost or heartbeat.has_more_reports:
-            # The next heartbeat unfences it. Until then it cannot be elected for a partition whose records it lost.
+            # Keep the broker fenced until a later heartbeat, so that it is not elected for a partition that it lost.
             return HeartbeatDecision([*lost], is_fenced=True)
         back = decide_broker_back(image, broker.node_id, may_be_unclean=may_be_unclean)
         return HeartbeatDecision([BrokerChangeRecord(broker.node_id, broker.broker_epoch, fenced=False), *back])
@@ -236,7 +236,7 @@ def decide_unregistration(image: MetadataImage, node_id: int, *, silent: Collect
     broker = image.brokers.get(node_id)
     if broker is None:
         raise KafkaError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {node_id} is not registered")
-    # The next broker with this id is a different one, unless it has the same directory.
+    # Treat all its records as lost: a later broker with this id has them only if it has the same directory.
     gone = decide_broker_gone(
         image,
         node_id,

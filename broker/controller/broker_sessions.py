@@ -45,7 +45,7 @@ class BrokerSessions:
     def ended(self, node_id: int) -> None:
         """Stop counting a broker as alive, because its process has ended.
 
-        Its session still expires, if nothing else follows from that."""
+        Its session is kept, and expires as usual unless the broker is fenced earlier."""
         self._known_alive.discard(node_id)
 
     def forget(self, node_id: int) -> None:
@@ -91,7 +91,9 @@ class ReportedReplicas:
             self._changed.set()
 
     def overdue(self, node_id: int, now_ms: int) -> set[TopicIdPartition]:
-        """Replicas of this broker that it reported so early that other brokers should have reported theirs, too."""
+        """The partitions that this broker has reported for at least REPORTS_MAX_MS.
+
+        By now, the other brokers should have reported their replicas of these partitions, too."""
         since_ms = self._since_ms.get(node_id, {})
         return {key for (key, _), first_ms in since_ms.items() if now_ms - first_ms >= REPORTS_MAX_MS}
 

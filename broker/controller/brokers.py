@@ -165,8 +165,7 @@ class BrokerManager:
         if decision.records:
             _warn_of_awaited_files(image, node_id, decision.records)
             committed = self._changes.propose(decision.records)
-        # The next steps decide on the image that has the changes above. The heartbeat may report that the broker lost
-        # records.
+        # These steps come after the proposal, so that they see which records the broker has reported as lost.
         if node_id in silent:
             self._failures.first_heartbeat_received(node_id)
         self._report_unreachable(node_id, heartbeat.unreachable_leaders)

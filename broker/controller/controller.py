@@ -209,7 +209,7 @@ class Controller:
         error = results[0].error
         if error is not None and error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
             raise error.copy()
-        # If the topic exists only in the draft, `records` is empty and this is the future of the draft.
+        # If the topic is proposed but not committed yet, `records` is empty, and the future is the latest proposal's.
         future = self.proposals.submit(records)
         self._remember_creation(results, future)
         return future

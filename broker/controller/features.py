@@ -128,7 +128,7 @@ def decide_feature_updates(
     Raises KafkaError INVALID_UPDATE_VERSION for an invalid update, with Kafka's message."""
     current = finalized(image)
     records: list[MetadataRecord] = []
-    # Unknown features first: the other errors of a release are misleading.
+    # Report unknown features first. If a request names all features of a Kafka release, its other errors would mislead.
     updates = sorted(updates, key=lambda update: update.name in SUPPORTED)
     for update in updates:
         problem = _problem(update, current, node_id, others)

@@ -80,7 +80,7 @@ def decide_lost_replicas(
         if not has_lost or not must_report_loss(image, partition, node_id):
             continue
         if partition.leader == node_id and report.leader_epoch < partition.leader_epoch:
-            continue  # it was elected after the report. If it cannot lead, it reports that again
+            continue  # the report predates the broker's election. If it cannot lead, it reports that again
         if node_id in partition.isr:
             records.append(_without(image, topic, partition, node_id, present))
         else:
@@ -130,7 +130,7 @@ def decide_found_replicas(
             records += [elected] if elected is not None else []
             continue
         if partition.leader == NO_LEADER and report.state is ReplicaState.WHOLE and may_lead(image, partition, node_id):
-            # It was not elected before, because this controller did not know yet that it is alive.
+            # The broker could have led already, but this controller did not know yet that it is alive.
             isr = [each for each in partition.isr if is_active(image, each)]
         elif _may_lead_now(partition, node_id, report, reports, topic.topic_id):
             isr = [node_id]
@@ -138,7 +138,8 @@ def decide_found_replicas(
             if partition.leader == NO_LEADER and may_be_unclean(topic.name):
                 is_overdue = (topic.topic_id, partition.partition) in overdue
                 missing = missing_reports(image, topic.topic_id, partition, reports)
-                # A complete replica is awaited longer: it leads at its next heartbeat, or its session expires.
+                # Elect when all reports are there, or overdue. But keep waiting for a replica with all records: it
+                # leads at its next heartbeat, or its session expires.
                 if not missing or (is_overdue and not any(may_lead(image, partition, each) for each in missing)):
                     elected = elect_most_complete(image, topic.topic_id, partition, reports)
                     records += [elected] if elected is not None else []
@@ -168,7 +169,7 @@ def _may_lead_now(
 def missing_reports(
     image: MetadataImage, topic_id: bytes, partition: PartitionImage, reports: ReportsByNode
 ) -> list[int]:
-    """The active replicas of a partition without a leader that have not reported what they have since it has none."""
+    """The active replicas of a partition without a leader that have sent no report in its current leader epoch."""
     key = (topic_id, partition.partition)
     known = {node_id: reports[node_id][key].leader_epoch for node_id in reports if key in reports[node_id]}
     return [
@@ -252,10 +253,11 @@ def complete_records(
             record = _completed(image, record, config())
         completed.append(record)
     if any(isinstance(record, ConfigRecord) and record.key == MIN_ISR for record in records):
-        # With a lower minimum, a leader may commit records without the eligible replicas.
+        # Clear the eligible replicas: with a lower min.insync.replicas, a leader may commit records without them.
         completed += [replace(each, eligible_replicas=[]) for each in _with_eligible(image)]
     elif moved:
-        # The minimum is never above the number of machines, so it may be lower now, too.
+        # A broker is on another machine now. That can lower the effective min.insync.replicas, which is never above the
+        # number of machines.
         changes = [_completed(image, each, config()) for each in _with_eligible(image, moved)]
         completed += [each for each in changes if each.eligible_replicas is not None]
     return completed

@@ -280,12 +280,14 @@ def _add_topics(
 
 
 def _kept_for_ever(mirror: Mirror) -> dict[str, str]:
-    """Settings of new mirrored topics. What the mirror does not copy has the defaults of this cluster."""
+    """The unlimited retention with which new mirrored topics start.
+
+    Settings that the mirror excludes from copying are left out, so they have the defaults of this cluster."""
     patterns = mirror.settings.get("topic.properties.exclude", "").split(",")
     try:
         excluded = [name_matcher(pattern.strip()) for pattern in patterns]
         return {name: text for name, text in KEPT_FOR_EVER.items() if not any(matches(name) for matches in excluded)}
-    except KafkaError:  # the mirror reports it, and copies no settings
+    except KafkaError:  # an invalid pattern: the mirror reports it, and copies no settings
         return KEPT_FOR_EVER
 
 
@@ -384,8 +386,8 @@ def _set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[
             records += _with_state(topic, state, change.reason)  # it has another reason now
             continue
         if states == {state} or (state is MirrorState.STOPPING and states <= {state, MirrorState.STOPPED}):
-            continue  # done, or it goes on by itself
-        # A pause would forget that a partition must still be cut.
+            continue  # the topic has this state already, or its partitions are stopping or stopped
+        # Refuse to pause during LOG_TRUNCATION: the new state would hide that a partition must still be truncated.
         is_cut = state is MirrorState.PAUSED and MirrorState.LOG_TRUNCATION in states
         if is_cut or not states & set(_TOPIC_CHANGES[state]):
             name = image.topics_by_id[topic_id].name

@@ -24,7 +24,7 @@ from millstream.broker.metadata import BrokerRegistration, MetadataImage, Partit
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3
-# The placement of a large topic repeats, which saves time, but not within this many partitions.
+# To save time, the replicas of a large topic repeat in a cycle. The cycle has at least this many partitions.
 PERIOD_MIN = 240
 
 
@@ -79,7 +79,8 @@ def place_replicas(
 def _leader_and_candidates(active: list[int], partition: int, shift: int) -> list[int]:
     start = (shift + partition) % len(active)
     others = active[start + 1 :] + active[:start]
-    # Rounds begin with the topic's first partition. One that ended earlier would leave some brokers without followers.
+    # Rotate the followers once per round, in which each broker leads one partition. Rounds are counted from the topic's
+    # first partition: a shorter first round would leave some brokers without follower replicas.
     rotation = (shift // len(active) + partition // len(active)) % max(len(others), 1)
     return [active[start], *others[rotation:], *others[:rotation]]
 
@@ -166,7 +167,7 @@ def partition_records(
     image: MetadataImage, topic_id: bytes, first_partition: int, assignments: Sequence[list[int]]
 ) -> list[PartitionRecord]:
     records = []
-    # Thousands of partitions have few different lists of replicas.
+    # A cache by list of replicas, because thousands of partitions share a few lists.
     isr_and_leader: dict[tuple[int, ...], tuple[list[int], int]] = {}
     for partition, replicas in enumerate(assignments, first_partition):
         key = tuple(replicas)

@@ -38,7 +38,7 @@ R = TypeVar("R")
 Decide = Callable[[MetadataImage, Sequence[T]], tuple[Sequence[MetadataRecord], list[R]]]
 
 
-# Adds to the records what follows from the image on which they were decided.
+# A function that gets an image and the records decided on it, and returns them with the changes that they imply.
 Complete = Callable[[MetadataImage, Sequence[MetadataRecord]], Sequence[MetadataRecord]]
 
 

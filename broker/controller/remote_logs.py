@@ -101,7 +101,7 @@ def _finish_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecor
     for segment in _chosen(request, log.copying):
         if _continues(log, segment):
             return [_with_state(request, segment, RemoteState.COPIED)]
-        records += _delete(request, [segment])  # DeleteRecords has passed its end
+        records += _delete(request, [segment])  # DeleteRecords has moved the log's start beyond this segment
     if not records and any(log.state_of(segment_id) is not RemoteState.COPIED for segment_id in request.segment_ids):
         raise KafkaError(ErrorCode.INVALID_REQUEST, "this copy was given up")
     return records

@@ -66,7 +66,7 @@ class VoterManager:
         self._second: dict[int, tuple[Address, float]] = {}
         self._features_of = features_of
         self._changing = asyncio.Lock()
-        # The change that records this node's own directory.
+        # The proposal that writes the id of this node's data directory to the metadata log.
         self._recording: asyncio.Future[None] | None = None
 
     def active_changed(self, is_active: bool) -> None:
@@ -172,7 +172,7 @@ class VoterManager:
         there = [
             voter
             for voter in others
-            # A connection to a node without power breaks late.
+            # An open connection is not enough: it breaks only late if the other node loses power.
             if status.peers[voter].is_active
             and voter not in self._quorum.watch.lost
             and status.committed - status.peers[voter].match <= LAG_MAX

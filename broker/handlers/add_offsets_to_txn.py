@@ -24,7 +24,8 @@ async def handle(
     require(services, context, READ_GROUP, request.group_id)
     producer = TransactionalProducer(request.producer_id, request.producer_epoch)
     try:
-        # If the topic were missing in the coordinator's metadata, the offsets would get no marker.
+        # Create `__consumer_offsets` first. If the transaction coordinator did not know that topic, it would write no
+        # marker for the offsets.
         await services.controller.ensure_internal_topic(CONSUMER_OFFSETS)
     except KafkaError:
         return AddOffsetsToTxnResponse(error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE)

@@ -78,7 +78,7 @@ async def _handle_transaction(
                 producer,
                 codes.keys(),
                 client_version=V1 if is_from_client else V2,
-                # On a broker's connection, waiting would delay the requests for other transactions.
+                # Only a client's request may wait. On a broker's connection, that would delay other transactions.
                 may_wait=is_from_client,
             )
             codes = dict.fromkeys(codes, ErrorCode.NONE)

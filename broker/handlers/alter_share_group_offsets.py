@@ -40,7 +40,7 @@ async def handle(
 def _check_topics(
     services: Services, context: RequestContext, request: messages.AlterShareGroupOffsetsRequest
 ) -> Steps[tuple[messages.AlterShareGroupOffsetsResponse, dict[TopicIdPartition, int]]]:
-    """The response with the errors of the request, and the start offsets that can be set."""
+    """Check each partition of the request. Returns the response with their errors, and the start offsets to set."""
     response = messages.AlterShareGroupOffsetsResponse()
     start_offsets: dict[TopicIdPartition, int] = {}
     for topic in request.topics:

@@ -58,7 +58,7 @@ def handle(
     image = services.metadata.image
     knows_private = request.client_software_name == NODE_SOFTWARE[0]
     knows_level_0 = context.api_version >= FEATURE_LEVEL_0_MIN_VERSION
-    # The active controller checks for kraft.version before it makes a node a voter.
+    # Only a node that can vote lists kraft.version. The active controller checks for it before it adds a voter.
     can_vote = services.config.is_controller or PrivateApiKey.JOIN_QUORUM not in apis
     return ApiVersionsResponse(
         api_keys=[_range(api) for api in apis.values() if knows_private or api.key < FIRST_PRIVATE_KEY],

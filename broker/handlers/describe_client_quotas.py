@@ -22,8 +22,8 @@ from millstream.protocol.messages.quotas import (
 
 DESCRIBE_CONFIGS = Permission(Resource.CLUSTER, Operation.DESCRIBE_CONFIGS)
 
-# Clients compare answers with those of Kafka, which depend on the hashes of the names. Up to three quotas are in the
-# first order, and four in the second.
+# The order of the quotas in a response: the first for up to three quotas, the second for all four. This is Kafka's
+# order, which follows from the hashes of the names. Clients compare answers with those of Kafka.
 _KEYS_OF_FEW = ("consumer_byte_rate", "controller_mutation_rate", "request_percentage", "producer_byte_rate")
 _KEYS_OF_ALL = ("producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate", "request_percentage")
 

@@ -77,7 +77,7 @@ class _Descriptions:
     def __init__(self, services: Services, request: DescribeConfigsRequest) -> None:
         self._services = services
         self._request = request
-        # Some tools fail if these settings have no value, such as ksqlDB.
+        # The value to report for unset `REPLICATION_FACTORS`. Some tools, such as ksqlDB, fail if they have no value.
         self._replication_factor = str(default_replication_factor(services.metadata.image, services.config))
         self._described: dict[object, list[DescribeConfigsResourceResult]] = {}
 

@@ -88,7 +88,7 @@ async def _describe(
         counted = await services.slices.run(_to_count(services, group.group_id, topics)) if with_jobs else None
         await _ask_leaders(services, group.group_id, topics, counted)
         if counted:
-            # The leaders have given up the jobs that were deleted.
+            # Read the offsets again: while counting, the leaders have dropped the jobs whose records were deleted.
             await services.slices.run(_fill(topics, await states.summarize(group.group_id, summaries.keys()), ends))
     return topics
 
@@ -197,7 +197,7 @@ async def _ask_leaders(services: Services, group_id: str, topics: Topics, counte
     for node_id, answer in zip([services.node_id, *others], await asyncio.gather(*asked), strict=True):
         for topic in answer.groups[0].topics if answer.groups else ():
             for each in topic.partitions:
-                # A former leader still knows its expired locks, but not the jobs.
+                # Use only the answer of the current leader. A former one still reports expired locks, but no jobs.
                 if leader_of.get(place := (topic.topic_id, each.partition_index)) == node_id:
                     described = by_place[place]
                     described.unknown_tagged_fields = each.unknown_tagged_fields

@@ -115,7 +115,7 @@ class Commit:
                 for topic, partition in some:
                     self._codes[self._key(topic, partition)] = codes[topic.name, partition.partition_index]
             if start:
-                # `commit` returns without waiting if it refuses the request.
+                # Let other requests run between two parts. `commit` does not do that if it refuses the request.
                 await asyncio.sleep(0)
 
     def refuse(self, error: KafkaError, partitions: Iterable[Committed] | None = None) -> None:

@@ -36,7 +36,7 @@ from millstream.protocol.messages.streams_groups import (
     TopicInfo,
 )
 
-# Heartbeats must continue while there is no controller.
+# How long a heartbeat waits for missing internal topics. Short, because heartbeats must continue without a controller.
 CREATION_TIMEOUT_MS = 2_000
 
 

@@ -24,7 +24,7 @@ from millstream.broker.metadata import (
     name_some,
 )
 
-# The setting of a group whose members get no records, `config.group_configs.PAUSE`.
+# The group setting that pauses the delivery of records to a share group. Equal to `config.group_configs.PAUSE`.
 PAUSE = "share.delivery.pause"
 
 
@@ -252,7 +252,8 @@ def controller_findings(quorum: QuorumState | None, *, machine_count: int) -> It
             node_id,
             command=f"millstream quorum remove {node_id}",
         )
-    # No cluster of one machine survives the loss of that machine, so this is no finding.
+    # Warn if no voter may fail. A single voter in a cluster of one machine gets no warning: nothing could survive the
+    # loss of that machine.
     if quorum.spare <= 0 and (len(quorum.voters) > 1 or machine_count > 1):
         available, voters = len(quorum.available), len(quorum.voters)
         reason = f"only {available} of {voters} are available" if available < voters else f"there are only {voters}"

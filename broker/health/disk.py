@@ -17,13 +17,13 @@ from millstream.wal import Filesystem
 
 # With less free space, a disk counts as full. The largest request of a usual client must fit.
 FULL_BYTES = 1024 * 1024
-# Below both limits, a disk is nearly full. The second one is for large disks.
+# A disk is nearly full if its free space is below both of these limits. The second one is for large disks.
 NEARLY_FULL_SHARE = 0.1
 NEARLY_FULL_BYTES = 10 * 1024 * 1024 * 1024
 ANSWER_TIMEOUT_S = 2.0
-# A commit to a slow disk takes a second. Producers give up after 30 seconds.
+# The disk hangs if a commit takes longer than this. A slow disk needs a second; producers give up after 30 seconds.
 COMMIT_MS_MAX = 10_000
-# No space, no space for another file, or a quota that is used up.
+# The errors of a full disk: no space for data or for another file, or a quota that is used up.
 _NO_SPACE = frozenset({errno.ENOSPC, errno.EDQUOT})
 _TRIED_FILE = ".write-check"
 _TRIED_BYTES = 64 * 1024

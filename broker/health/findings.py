@@ -117,6 +117,6 @@ def encode_findings(findings: Sequence[Finding]) -> bytes:
 
 
 def findings_in(tagged_fields: Iterable[tuple[int, bytes]] | None) -> list[Finding] | None:
-    """The findings in a response. None if the other side does not know them."""
+    """The findings in the tagged fields of a response. None if the broker that answered does not report findings."""
     encoded = dict(tagged_fields or ()).get(HEALTH_TAG)
     return None if encoded is None else msgspec.json.decode(encoded, type=list[Finding])

@@ -230,7 +230,7 @@ class MetadataDelta:
             requester=record.requester,
             renewers=tuple(record.renewers),
             issued_ms=record.issued_ms,
-            # Older versions stored later times than a response can hold.
+            # Limit the times to 64 bits. Older versions stored larger ones, which do not fit into a response.
             expires_ms=min(record.expires_ms, LONG_MAX),
             max_ms=min(record.max_ms, LONG_MAX),
         )

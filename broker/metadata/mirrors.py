@@ -71,7 +71,7 @@ class Mirror(msgspec.Struct, frozen=True):
 class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
     """What the metadata know of one partition besides the state of its topic."""
 
-    # A `MirrorState`. -1: that of the topic.
+    # The partition's own `MirrorState`, or -1 if it has the state of its topic.
     state: int = -1
     reason: str = ""
     # The end of what was copied, and the source's leader epoch there. -1 until mirroring stops.

@@ -99,7 +99,7 @@ class BrokerChangeRecord(_Record, frozen=True, tag="broker_change"):
     broker_epoch: int
     fenced: bool | None = None
     in_controlled_shutdown: bool | None = None
-    # Ends `BrokerRegistration.awaits_leaders`.
+    # If true, clears the broker's flag `BrokerRegistration.awaits_leaders`.
     leaders_are_known: bool = False
     # The machine of a broker that registered before metadata.version allowed this field.
     machine: str | None = None
@@ -297,7 +297,7 @@ class MirrorPartitionRecord(_Record, frozen=True, tag="mirror_partition"):
 
 
 class LeaderEpochRecord(_Record, frozen=True, tag="leader_epoch"):
-    """The leader of a partition begins a new leader epoch. Those in between are not used.
+    """Raises the leader epoch of a partition to `leader_epoch`, skipping the epochs in between. The leader stays.
 
     The leader epoch of a mirrored partition is never below that of its source. Consumers that move to this cluster
     would otherwise wait for the epoch that they know."""

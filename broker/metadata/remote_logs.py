@@ -126,7 +126,8 @@ class RemoteLog(msgspec.Struct, frozen=True):
         )
 
     def _others(self, segment: RemoteSegment) -> tuple[RemoteSegment, ...]:
-        """Returns `segments` without this one. Each has another start offset, which never changes."""
+        """Returns `segments` without `segment`. A binary search finds it, because start offsets are unique and
+        fixed."""
         index = bisect_left(self.segments, segment.start_offset, key=lambda each: each.start_offset)
         if index == len(self.segments) or self.segments[index].segment_id != segment.segment_id:
             return self.segments

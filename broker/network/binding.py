@@ -48,9 +48,9 @@ async def bind(
 
 
 async def _other_address(host: str, port: int, error: OSError, loop: asyncio.AbstractEventLoop) -> str:
-    """Containers often have the name localhost for ::1, but no IPv6. Then use the IPv4 address, as Java does.
+    """Returns the IPv4 address of `host`, after binding to it has failed with `error`. Raises `error` if there is none.
 
-    Raises `error` if there is no other address."""
+    In containers, localhost often resolves to ::1 although there is no IPv6. Java also uses the IPv4 address then."""
     if error.errno != errno.EADDRNOTAVAIL:
         raise error
     try:

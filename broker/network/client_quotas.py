@@ -94,8 +94,8 @@ class ClientQuotas:
     def throttle_ms(self, session: Session, response: object, request_bytes: int) -> int:
         """Count a request whose response is complete. Returns for how long its client is throttled.
 
-        `response` is None for produce requests with acks=0. A response that has a throttle time keeps at least that:
-        fetches are counted before they are encoded, and changes of topics by the controller."""
+        `response` is None for produce requests with acks=0. The result is never below a throttle time that the response
+        already has. Fetches get theirs before they are encoded, and changes of topics get it from the controller."""
         if self._is_exempt(session):
             return 0
         throttle_ms: int = getattr(response, "throttle_time_ms", 0)

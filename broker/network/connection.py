@@ -97,7 +97,7 @@ class Connection(asyncio.Protocol):
         # Frames that cannot start yet: (received data, start and end of the frame in it).
         self._waiting: deque[tuple[bytes | bytearray, int, int]] = deque()
         self._waiting_bytes = 0
-        # Whether the first of them waits for a later iteration of the event loop.
+        # Whether the first frame in `_waiting` waits for a later iteration of the event loop.
         self._is_postponed = False
         self._in_flight: deque[PendingResponse] = deque()
         # Unfinished work for requests of this connection. It is cancelled when the client disconnects.
@@ -130,7 +130,7 @@ class Connection(asyncio.Protocol):
         if refusal_delay_ms := self.quotas.refusal_delay_ms(self.session.client_host):
             loop = asyncio.get_running_loop()
             loop.call_soon(self.stop_reading)
-            # Not at once, because the client would connect again at once (KIP-612).
+            # Close after a delay, because a refused client reconnects at once (KIP-612).
             loop.call_later(refusal_delay_ms / 1000, self.close)
         elif delay_ms := self.listener.creation_delay_ms():
             asyncio.get_running_loop().call_soon(self.mute, delay_ms)
@@ -197,10 +197,11 @@ class Connection(asyncio.Protocol):
             request_bytes.take(end - position)
             self._use_own_buffer_if_large()
         if gathered_bytes:
-            # Not earlier: the same bytes have just been counted again, as requests or as the next partial frame.
-            # Releasing them first could resume all connections for a moment.
+            # Release the bytes of the former partial frame only now that they are counted again, as requests or as the
+            # next partial frame. Releasing them first could resume all connections for a moment.
             request_bytes.give_back(gathered_bytes)
-        # The other reasons to pause are checked where they arise. This saves a call for each request.
+        # Check only the reasons to pause that received data can cause. The others are checked where they arise, which
+        # saves a call for each request.
         if (
             self._waiting
             or self._reading_paused
@@ -291,7 +292,9 @@ class Connection(asyncio.Protocol):
         self.start_waiting_requests()
 
     def start_waiting_requests(self) -> None:
-        """Start the produce requests behind one whose batches had to be checked first, now that they are appended."""
+        """Start the received requests that no longer have to wait.
+
+        Called, for example, when the large batches of an earlier produce request have been checked and appended."""
         if self._waiting:
             self._start_waiting()
             self._pause_or_resume_reading()
@@ -342,7 +345,10 @@ class Connection(asyncio.Protocol):
 
     @property
     def stalled_bytes(self) -> int:
-        """Bytes that no response can release (see flow_control.py)."""
+        """Memory that answering requests cannot free: a partial frame, and waiting requests if the client does not
+        read.
+
+        See flow_control.py."""
         return self._partial.held_bytes + (0 if self._client_reads else self._waiting_bytes)
 
     def memory_changed(self) -> None:

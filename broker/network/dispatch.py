@@ -120,7 +120,8 @@ class Dispatcher:
     def _postpone(self, connection: Connection, data: bytes | bytearray, start: int, end: int) -> bool:
         """Leave a request for a later iteration of the event loop if this one has no time left. Returns whether it did.
 
-        Records and requests of other nodes never wait behind the requests of thousands of clients."""
+        Produce requests and pipelined requests of other nodes are never postponed, so they do not wait behind the
+        requests of thousands of clients."""
         if (
             self._serves_postponed
             or end - start > DECODED_AT_ONCE_BYTES_MAX  # decoded in slices
@@ -145,7 +146,7 @@ class Dispatcher:
 
         Tasks and slices that it starts are measured, too."""
         if self._slices.measure is not None:
-            return run()  # a part of something that is measured already
+            return run()  # an outer call already measures this time
         began_ns = self.quotas.working_ns()
         self._slices.measure = partial(self._measure, session)
         try:
@@ -220,7 +221,8 @@ class Dispatcher:
                 fast.begin(self._services, connection, route.encode, correlation_id, fast.version, data, position, end)
                 is not None
             )
-        except Exception:  # as in `HandlerCalls`, but the request may have a pending response or none
+        # Close the connection instead of answering with an error: the request may not have a pending response yet.
+        except Exception:
             logger.exception("%s v%d from %s failed", fast.api.key.name, fast.version, connection.session.client_host)
             connection.close_with_warning("its request failed with an internal error; the log has the details")
             return True

@@ -118,7 +118,8 @@ class HttpConnection:
             headers[key] = f"{headers[key]}, {text}" if key in headers else text
         method, target = head.method.decode(), head.target.decode()
         if target.startswith(("http://", "https://")):
-            # Clients that think this is a proxy. The host in the target counts, not the header (RFC 9112, 3.2.2).
+            # The target is a full URL, as clients send it to a proxy. Its host replaces the Host header (RFC 9112,
+            # 3.2.2).
             headers["host"], slash, path = target.partition("://")[2].partition("/")
             target = slash + path or "/"
         path, _, query = target.partition("?")
@@ -181,7 +182,7 @@ class HttpConnection:
 
 
 async def _parts(content: bytes | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Parts that a slow client can receive in time."""
+    """Yield the content of a response in parts, so that a slow client can receive each within the time limit."""
     if isinstance(content, bytes):
         for position in range(0, len(content), PART_BYTES):
             yield content[position : position + PART_BYTES]

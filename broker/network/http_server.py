@@ -90,7 +90,11 @@ class HttpServer:
             writer.transport.abort()
 
     def _make_way(self, writer: asyncio.StreamWriter) -> bool:
-        """Whether there can be one more connection. Clients that send nothing must not lock out health checks."""
+        """Returns whether the new connection `writer` can be served. At the limit, it closes another one, or else
+        `writer`.
+
+        It closes the one that has waited longest for a request, so that silent clients cannot lock out health
+        checks."""
         if len(self._connections) < self._connections_max:
             return True
         oldest = next(iter(self._waiting), writer)

@@ -20,7 +20,8 @@ from millstream.broker.security import RateMeter
 
 logger = logging.getLogger(__name__)
 
-# Checks for idle connections in `connections.max.idle.ms`. A connection exceeds that limit by at most a tenth.
+# How many checks for idle connections run within `connections.max.idle.ms`. A connection exceeds that limit by at most
+# a tenth.
 IDLE_CHECKS_PER_LIMIT = 10
 # Connections that the kernel queues before they are accepted. Kafka's default of 50 is too few when hundreds of clients
 # connect at once.

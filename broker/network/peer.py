@@ -47,7 +47,7 @@ API_VERSIONS_ATTEMPTS = 2
 # A login is renewed after this share of its time. Much time remains, because the other node answers earlier requests
 # first.
 LOGIN_RENEWAL = 0.5
-# Never sooner than this: nodes refuse a second login within one second, and their clocks differ.
+# The shortest time before a login is renewed. Nodes refuse a second login within one second, and their clocks differ.
 LOGIN_RENEWAL_S_MIN = 1.1
 
 Address = tuple[str, int]
@@ -243,7 +243,7 @@ class PeerConnection:
             if new_login is None:
                 return  # The settings have changed. The next connection reports the problem.
             try:
-                # This has no time limit, because it waits for earlier requests. Each of them has a limit.
+                # The new login has no time limit, because it waits behind earlier requests. Each of those has a limit.
                 session_ms = await link.log_in(new_login(address[0]))
             except (LoginFailed, PeerUnreachable) as error:
                 link.abort(f"the new login to {host_and_port(*address)} failed: {error}")

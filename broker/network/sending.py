@@ -43,7 +43,8 @@ class StoredPiece(Protocol):
 
 Piece = bytes | bytearray | memoryview | StoredPiece
 
-# Bytes that are encrypted before other clients are served. This takes about half a millisecond.
+# With TLS, a connection sends at most this many bytes before other clients are served. Encrypting them takes about half
+# a millisecond.
 ENCRYPTED_BYTES_MAX = 512 * 1024
 # A connection sends at most this many bytes with `sendfile` in one iteration of the event loop.
 DIRECT_BYTES_MAX = 2 * 1024 * 1024

@@ -54,7 +54,7 @@ class Services:
     groups: GroupCoordinator
     transactions: TransactionCoordinator
     transaction_verifier: TransactionVerifier
-    # These two functions import their packages at the first call.
+    # `share_coordinator` and `share_partitions` are functions, so that their packages are imported at the first call.
     share_coordinator: Callable[[], ShareCoordinator]
     share_partitions: Callable[[], SharePartitionManager]
     # None until the first member of a share group reads from this node.

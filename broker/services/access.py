@@ -38,7 +38,7 @@ DENIED: Mapping[Resource, ErrorCode] = {
     Resource.USER: ErrorCode.DELEGATION_TOKEN_AUTHORIZATION_FAILED,
 }
 
-# The options of `millstream acls create`.
+# For each type of resource, the option of `millstream acls create` that selects it.
 _OPTIONS = {
     Resource.TOPIC: "--topic",
     Resource.GROUP: "--group",
@@ -54,7 +54,7 @@ _ALL_OPERATIONS = {
 
 
 def is_allowed(services: Services, context: RequestContext, permission: Permission, name: str = CLUSTER_NAME) -> bool:
-    """Whether the sender has the permission for the resource `name`. For lists that omit what the sender may not see.
+    """Whether the sender has the permission for the resource `name`. Use it to filter what a response lists.
 
     Use `check` or `require` if the request names the resource: they also write the decision to the audit log."""
     authorizer, session = services.authorizer, context.session

@@ -55,7 +55,8 @@ class Kind:
     raises ConfigError for an unknown setting. `check` returns the changes to store, or raises KafkaError. Both are None
     if the cluster does not store the settings."""
 
-    # What its name is called in errors. Empty if no name means all resources of this kind.
+    # How error messages refer to the name of such a resource, for example "group id". Empty if a request may omit the
+    # name to mean all resources of this kind.
     identifier: str
     # The type of ACL resource whose permissions decide about the settings.
     owner: AclResource

@@ -42,7 +42,7 @@ async def end_offsets(
 async def start_offsets(
     wanted: Iterable[TopicPartition], services: Services, connect: Connect, slices: Slices
 ) -> dict[TopicPartition, int]:
-    """The offsets of their first records. Partitions whose leader does not respond are missing."""
+    """The offset of the first record of each partition. Partitions whose leader does not respond are missing."""
     return await _offsets(wanted, EARLIEST, services, connect, slices)
 
 

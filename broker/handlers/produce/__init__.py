@@ -90,19 +90,20 @@ def _remove_denied(services: Services, context: RequestContext, request: Produce
     for topic in request.topic_data:
         known = by_id.get(topic.topic_id) if context.api_version >= TOPIC_ID_MIN_VERSION else topic
         if known is None:
-            # The topic may be created while the request waits. Then nobody would check the permission.
+            # Refuse an unknown id now. If the topic were created while the request waits, the write would skip this
+            # check.
             denied.append((topic, KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)))
             yield
             continue
         try:
-            # Without an id, `check_records` refuses transactional batches.
+            # Without a transactional id there is no permission to check: `check_records` refuses such batches later.
             if request.transactional_id is not None and any(
                 is_transactional(data.records) for data in topic.partition_data
             ):
                 require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
             require(services, context, WRITE_TOPIC, known.name)
         except KafkaError as error:
-            # The message has the name, which the client may not know if it has sent an id.
+            # The error message names the topic. Hide it from a client that sent an id and may not describe the topic.
             is_visible = known is topic or is_allowed(services, context, DESCRIBE_TOPIC, known.name)
             denied.append((topic, KafkaError(error.code, error.message if is_visible else "")))
         else:

@@ -26,13 +26,15 @@ from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceRespo
 from millstream.protocol.produce_bytes import PartitionSpan, read_produce
 from millstream.protocol.produce_responses import AppendedNumbers, produce_response
 
-# Allows the connection to start its next produce request. One object is enough: there is nothing to abandon.
+# As the `deferred` of a pending response, this lets the connection start its next produce request. All requests share
+# one object, because it has nothing to cancel.
 PIPELINED = Deferred()
 
-# The time of a smaller request is not checked. It has at most 120 batches, and none unpacks to more than 1 MiB.
+# From this size on, the fast path checks how long a request blocks the event loop. A smaller request has at most 120
+# batches, and none unpacks to more than 1 MiB.
 _LONG_REQUEST_BYTES_MIN = 8192
 
-# Stands for the response where only its type matters.
+# A placeholder for calls that only check the type of a response. The fast path creates no response object.
 _RESPONSE = ProduceResponse()
 
 FLEXIBLE_MIN_VERSION = 9
@@ -81,7 +83,7 @@ class FastProduce(PendingProduce):
         self.encoded: bytes | bytearray = produce_response(self.version, response.correlation_id, responses)
 
     def take_over(self, response: PendingResponse, encoded: bytes, promise: Promise) -> None:
-        """Go on with a request whose only batch is appended. The caller then ends its wait."""
+        """Take over a request from one_batch.py, which has appended its only batch. The caller then ends its wait."""
         self.response = response
         self.corrections = None
         self.encoded = encoded

@@ -30,7 +30,8 @@ PARTITIONS_MAX = 500
 FOLLOW_LEADER_HINTS = frozenset({"kgo"})
 # The new leader checks the permissions of this node, which may be fewer than those of the client.
 NODE_DENIED = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED})
-# A new leader may still read the metadata record of its election. It is asked again after a pause, up to two seconds.
+# How often to send the records to a new leader, which may not have learned of its election yet. With the pauses of
+# `RETRY_S`, the attempts take about two seconds.
 ATTEMPTS_MAX = 400
 RETRY_S = 0.005
 
@@ -74,7 +75,7 @@ async def _produce_all(
 async def _produce(
     services: Services, version: int, request: ProduceRequest, topic: TopicProduceData, data: PartitionProduceData
 ) -> TopicProduceResponse:
-    # With acks=0 there would be no response to wait for.
+    # Pass acks=0 on as acks=1, so that the new leader sends a response to wait for.
     passed_on = ProduceRequest(
         transactional_id=request.transactional_id,
         acks=request.acks or 1,

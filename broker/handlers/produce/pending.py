@@ -211,7 +211,7 @@ def check_records(version: int, records: bytes | memoryview, *, has_transactiona
         raise KafkaError(ErrorCode.INVALID_RECORD, "the request does not hold a whole record batch")
     attributes = records[_ATTRIBUTES_LOW]
     if attributes & _TRANSACTIONAL and not has_transactional_id:
-        # The error of Kafka, which checks the permission for the transactional id.
+        # Kafka returns this error code, because it checks the permission for the missing transactional id.
         raise KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED, "the request has no transactional id")
     if version < ZSTD_MIN_VERSION and attributes & _CODEC_MASK == Compression.ZSTD:
         raise KafkaError(ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, f"zstd needs Produce v{ZSTD_MIN_VERSION} or newer")
