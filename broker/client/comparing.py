@@ -26,7 +26,7 @@ from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Buffer, Record, is_legacy, read_batch_header, read_message_set, read_records
 
-# The last committed record is searched in so many offsets first, and then in ever more.
+# How many offsets the search for the last committed record reads first. The window then grows by WINDOW_GROWTH.
 FIRST_WINDOW = 4
 WINDOW_GROWTH = 8
 # A fetch asks for this much for each offset that is wanted, so that reading a few records is cheap.

@@ -168,7 +168,8 @@ class DeadLetterQueue:
                 if time.monotonic() > until_s:
                     return
                 for record in records:
-                    # Offsets without a letter of this group need no attention again.
+                    # Offsets without a letter of this group are marked as done, so that the progress can move past
+                    # them.
                     letter = letter_of(queue, record, self._group)
                     position.skip(expected, record.offset + (letter is None))
                     expected = record.offset + 1
@@ -216,7 +217,8 @@ class DeadLetterQueue:
             return
         self._require_no_other_run(queue)
         position = self._positions[queue]
-        # If this run is interrupted, the first letters of these records are still pending, or back.
+        # Repeated letters count as done without a write. An interruption loses nothing, because the first letter of the
+        # same record is not marked as done before it is written.
         repeated = _repeated(letters, records)
         position.done |= repeated
         outcome.returned += len(repeated)
@@ -407,7 +409,7 @@ def _headers(record: Record, letter: DeadLetter, group_delays_all: bool) -> list
 
 
 def _grouped(letters: Iterable[DeadLetter]) -> Iterator[list[DeadLetter]]:
-    """Neighbours with the same queue and source."""
+    """Group consecutive letters with the same queue and source, up to `LETTERS_AT_ONCE` in each group."""
     together: list[DeadLetter] = []
     for letter in letters:
         is_next = together and (letter.queue, letter.source) == (together[0].queue, together[0].source)

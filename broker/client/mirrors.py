@@ -234,7 +234,8 @@ def send_command(client: Client, command: Command, result: type[R]) -> R:
         request = MirrorsRequest(command=msgspec.json.encode(command))
         response = client.any().send(request, MirrorsResponse, extra_wait_s=extra_wait_s)
         if response.error_code == ErrorCode.INVALID_REQUEST and response.error_message:
-            raise ClientError(response.error_message)  # the code adds nothing, and the sentence can have another one
+            # Show only the message: the name INVALID_REQUEST would add nothing to it.
+            raise ClientError(response.error_message)
         if response.error_code:
             raise KafkaError(ErrorCode(response.error_code), response.error_message or "the mirrors cannot be read")
         return msgspec.json.decode(response.result, type=result)

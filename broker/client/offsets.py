@@ -91,7 +91,7 @@ def end_offsets(
 
 def offsets_at(client: Client, partitions: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]:
     """The offset of the first record in each partition at or after a time. If all are older, the end offset."""
-    # The end comes first. Otherwise, records that arrive during the search would be before the result.
+    # Read the end offsets before the search. A later end could skip records that arrived after the search.
     end = end_offsets(client, partitions)
     found = _offsets_by_time(client, partitions, time_ms)
     return {one: found_or_end(offset, end[one]) for one, offset in found.items()}

@@ -98,7 +98,9 @@ def _send(
 
 
 def counts_of_leaders(client: Client, topic: str, partitions: Iterable[int]) -> dict[int, Counts]:
-    """The producers that the leader of each partition remembers. Only their first epoch counts."""
+    """How many records each producer has written to each partition, as far as the leader remembers.
+
+    Producers with an epoch above 0 are left out, because a new epoch starts its sequence numbers again."""
     return {
         index: {each.producer_id: each.last_sequence + 1 for each in producers if each.producer_epoch == 0}
         for (_, index), producers in describe_producers(client, [(topic, index) for index in partitions]).items()

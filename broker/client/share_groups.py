@@ -124,7 +124,7 @@ class SharePosition(NamedTuple):
 def share_positions(client: Client, group: str, topics: Collection[str]) -> dict[TopicPartition, SharePosition]:
     """Where a group goes on in these topics. The stored start offset can be that before the last acknowledgement."""
     read = [one for one, each in share_offsets(client, group).items() if one[0] in topics and each.start is not None]
-    # The ends come first: the lag then counts at least the records up to them.
+    # Read the end offsets before the lag, so that the lag covers at least the records up to these ends.
     ends = end_offsets(client, client.with_leader(read))
     found = {}
     for one, each in share_offsets(client, group).items():

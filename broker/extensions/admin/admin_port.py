@@ -127,7 +127,7 @@ class AdminPort:
             case "/health/ready":
                 return _health(await self._why_not_ready())
             case "/health/safe-to-stop":
-                # Only operators of clusters need it, so it is not loaded before.
+                # Imported late, because only operators of clusters use this check.
                 from millstream.broker.services.safe_to_stop import why_not_safe_to_stop
 
                 return _health(await why_not_safe_to_stop(self._services))

@@ -144,7 +144,8 @@ class MeasuredResponse(PendingResponse):
         PendingResponse.respond(self, response)
 
     def respond_in_slices(self, response: object, encode: SlicedEncoder[Any]) -> Steps[None]:
-        if response is not None and not isinstance(response, CloseConnection):  # otherwise it calls `respond`
+        # For None and CloseConnection, the base class calls `respond`, which counts the request.
+        if response is not None and not isinstance(response, CloseConnection):
             self.count(response)
         return PendingResponse.respond_in_slices(self, response, encode)
 
@@ -211,7 +212,8 @@ def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
         if until_sample:
             pending = begin(services, connection, encode, correlation_id, version, data, position, end)
             if pending is None:
-                until_sample += 1  # `MeasuredResponse` counts it
+                # The fast path has declined the request, so `MeasuredResponse` will count it.
+                until_sample += 1
             return pending
         began = perf_counter()
         pending = begin(services, connection, encode, correlation_id, version, data, position, end)

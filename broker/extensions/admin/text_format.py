@@ -30,7 +30,9 @@ def family(name: str, description: str, samples: Iterable[Sample]) -> Iterator[s
 
 
 def summary(name: str, description: str, timings: Iterable[tuple[Timings, int, Mapping[str, str]]]) -> Iterator[str]:
-    """The quantiles of durations in milliseconds, and the number of all events. `timings`: both, and the labels."""
+    """The lines of a summary metric: quantiles of durations in milliseconds, and the number of all events.
+
+    Each item of `timings` has the recent durations, the number of all events, and the labels."""
     is_first = True
     for recent, count, of_sample in timings:
         if is_first:

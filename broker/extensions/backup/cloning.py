@@ -57,7 +57,8 @@ def _is_whole(path: str, size: int, crc: int) -> bool:
 def _copy_file(source: str, target: str, size: int) -> None:
     if not _copy_within_kernel(source, target, size):
         shutil.copyfile(source, target)
-    shutil.copystat(source, target)  # the age of segments without timestamps
+    # Keep the modification time, which gives the age of a segment without timestamps.
+    shutil.copystat(source, target)
 
 
 def _copy_within_kernel(source: str, target: str, size: int) -> bool:

@@ -131,7 +131,8 @@ class NodeBackup:
                 same.add(name)
                 continue
             self._forget_directory(name)
-            with suppress(CorruptionError):  # it is being created
+            # partition.metadata may be incomplete while the node creates the directory.
+            with suppress(CorruptionError):
                 if decode_metadata(former or b"", name) == decode_metadata(present or b"", name):
                     self.returned.append(name)
         self.partitions(self._recovery_points, without=same)
@@ -144,7 +145,8 @@ class NodeBackup:
             os.unlink(f"{self._target}/{name}")
             del self.files[name]
         for directory in {os.path.dirname(name) for name in gone} - {""}:
-            with suppress(OSError):  # it has other files
+            # A directory that still has files stays.
+            with suppress(OSError):
                 os.rmdir(f"{self._target}/{directory}")
         return copied_metadata(self._target, self.files)
 

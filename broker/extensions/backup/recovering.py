@@ -78,7 +78,8 @@ class FoundPartition:
 
     def add(self, batch: BatchHeader) -> None:
         if batch.next_offset <= self.end_offset:
-            return  # the journal has it, too
+            # The batch was already counted: it is both in a segment and in the journal.
+            return
         self.end_offset = batch.next_offset
         self.records += batch.record_count
         self.leader_epoch = max(self.leader_epoch, batch.partition_leader_epoch)

@@ -191,7 +191,7 @@ def restore_backup(
         has_peers = len(read_metadata(filesystem, metadata).brokers) > 1
         if as_new_cluster:
             checked.missing = separate(checked.manifest, data, metadata)
-        # With these values of `flush`, the partitions of one node have no common moment.
+        # BOOT_ID exists with flush=os and flush=interval. Then the partitions of one node have no common moment.
         has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
         if has_peers or not has_journals:
             moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None

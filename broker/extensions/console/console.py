@@ -130,7 +130,7 @@ class Console:
         query = dataclasses.replace(message_query(parameters), is_download=True)
         messages = await self._pages.read(topic, query, request.has_client_left, visitor)
         if messages.unread_partitions:
-            # Nobody would notice that the file is incomplete.
+            # Refuse the download, because nobody would notice that the file is incomplete.
             reason = f"messages would be missing in the file. {' '.join(messages.notes)} Choose another partition"
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, reason)
         write, media_type, ending = FILES[kind]

@@ -22,7 +22,7 @@ from millstream.protocol.messages.scram import DescribeUserScramCredentialsReque
 
 MATCHES_PER_KIND = 6
 TEXT_CHARACTERS_MAX = 250
-# Each node, Connect cluster or registry that takes longer is left out. One looks for the rest meanwhile.
+# The time limit for each node, Connect cluster and registry. The result leaves out those that take longer.
 TIMEOUT_S = 1.0
 
 

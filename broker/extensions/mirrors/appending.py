@@ -45,7 +45,7 @@ STEPS_S_MAX = 0.15
 DELIVERIES_MAX = 200
 # The pause between two pieces while a write of a client is under way.
 CLIENTS_FIRST_S = 0.002
-# After a sync, the disk belongs to other clients for as long as it took, at most.
+# After a sync, the mirror leaves the disk to other clients for as long as the sync took, up to this limit.
 PAUSE_S_MAX = 0.1
 
 

@@ -34,7 +34,7 @@ class Attention:
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[MirroredPartition, None] = {}
         self._examining = Drainer(f"mirror-{name}-examine", self._examine_all, loop=self._loop)
-        # When copies are examined again, the earliest first. The number keeps copies from being compared.
+        # A heap of the copies to examine later: (time, counter, copy). The counter breaks ties between equal times.
         self._later: list[tuple[float, int, MirroredPartition]] = []
         self._numbers = count()
         self._timer: asyncio.TimerHandle | None = None

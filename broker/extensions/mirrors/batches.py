@@ -74,7 +74,8 @@ def _batches(records: memoryview) -> Iterator[tuple[int, int, int, int]]:
                 offsets = header.base_offset, header.next_offset
         except KafkaError:
             if position:
-                return  # the next answer begins with it
+                # The next fetch begins with the damaged batch, and raises the error then.
+                return
             raise
         yield position, end, *offsets
 

@@ -57,7 +57,7 @@ class GroupCopier:
     topics: set[str]
     translate: Callable[[TopicPartition, int], int | None] = _same
     was_cut: Callable[[TopicPartition, int], bool] = _never
-    # The ends of the partitions at the target. None: it has no leader, and nobody waits for one.
+    # The end offsets of the partitions at the target. None for a partition without a leader.
     _ends: dict[TopicPartition, int | None] = field(default_factory=dict)
 
     def copy_groups(self, source: Client, target: Client) -> None:

@@ -33,7 +33,8 @@ DEFAULT_PACE = "default of groups"
 DEAD_LETTER_QUEUE = "errors.deadletterqueue.topic.name"
 # The settings that each type of group uses.
 PREFIXES = {"consumer": ("consumer.",), "share": ("share.", "errors."), "streams": ("streams.",)}
-# How often a coordinator works. Each broker has defaults that suit it, and Kafka refuses ours. They are only named.
+# The endings of settings that say how often a coordinator works. Different defaults are reported, not copied: each
+# broker has defaults that suit it, and Kafka refuses ours.
 _PACE = (".heartbeat.interval.ms", ".assignment.interval.ms")
 # The answers of releases in which groups have no settings.
 _WITHOUT_SETTINGS = (ErrorCode.INVALID_REQUEST, ErrorCode.UNSUPPORTED_VERSION)

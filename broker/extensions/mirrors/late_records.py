@@ -212,7 +212,8 @@ class LateRecords:
 
         def read() -> PartitionData:
             data = fetch_batch(self._own, target, end, read_committed=True)
-            if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:  # they have expired
+            # OFFSET_OUT_OF_RANGE is no failure here: it means that the markers have expired.
+            if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 check(data.error_code, None, about="{}-{}".format(*target))
             return data
 

@@ -169,10 +169,11 @@ class Link:
         if state not in READ_STATES:
             self._stop_reading(mirrored)
         if state is MirrorState.STOPPING and not mirrored.is_stopping:
-            # This neither waits for the source nor for the next attempt to reach it.
+            # Reset the backoff, because stopping does not need the source and must not wait for the next retry.
             mirrored.is_stopping, mirrored.failures, mirrored.retry_at_s = True, 0, 0.0
         if mirrored.task is not None or not mirrored.is_current or mirrored.retry_at_s > time.monotonic():
-            return  # it is examined again when the work ends, in the next leader epoch, or at that time
+            # The copy is examined again when its task ends, in the next leader epoch, or at `retry_at_s`.
+            return
         if state is MirrorState.STOPPING:
             self._begin(mirrored, self._states.finish(mirrored))
         elif mirrored.events or (state is MirrorState.LOG_TRUNCATION and mirrored.is_aligned):
@@ -206,7 +207,8 @@ class Link:
                     self._read(mirrored, metadata)
                 except (KafkaError, StorageError) as error:
                     self._back_off(mirrored, str(error))
-                await asyncio.sleep(0)  # it can read the last batch from the disk
+                # Serve other clients in between, because `_read` may read the last batch from the disk.
+                await asyncio.sleep(0)
 
     def _may_read(self, mirrored: MirroredPartition) -> bool:
         """Whether a copy that was waiting for a reader still needs one."""
@@ -242,7 +244,8 @@ class Link:
         must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
         is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == mirrored.refused_epoch
         position = Position(
-            topic=metadata.topics[partition.topic].name or "",  # the copy can have another one
+            # The name at the source. That of the copy can have a prefix.
+            topic=metadata.topics[partition.topic].name or "",
             topic_id=source_id,
             partition=partition.index,
             offset=mirrored.end_offset,

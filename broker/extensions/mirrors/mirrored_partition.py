@@ -46,7 +46,7 @@ class Progress:
     source_end: int = -1
     # When the source last answered.
     answered_s: float | None = None
-    # The copy had everything that the source had at this time.
+    # The last time at which the copy had all records of the source.
     complete_s: float | None = None
     bytes_copied: int = 0
     # When the copy last got records, had all of them, or did not have to copy.
@@ -109,7 +109,7 @@ class MirroredPartition:
 
     @property
     def durable_end_offset(self) -> int:
-        """The copy keeps everything before it, also if this node loses its power. Users see only this end."""
+        """The offset up to which the copy survives a power failure of this node. Users see only this end offset."""
         return min(self.partition.durable_end_offset, self.end_offset)
 
     @property

@@ -175,7 +175,7 @@ class Mirrors:
                 self._partition_changed(changed)
                 yield
         self._partitions_changed.set()
-        # The reports of ten thousand partitions change nothing about this.
+        # Progress reports of mirrored partitions are frequent, and do not affect which node runs a mirror.
         if delta.changed_mirrors or delta.changed_broker_ids or topics:
             yield from self._choose_runners(image)
 

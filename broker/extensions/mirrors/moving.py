@@ -162,7 +162,7 @@ async def _prepare_promotion(
     slow_until_s = await _expect_slow_producers(mirrors, command.name, missing, outcome)
     if command.dry_run:
         return
-    # Before the offsets of groups are copied, so that these are fresh.
+    # Wait for slow producers before copying the offsets of groups, so that the copied offsets are recent.
     while not outcome.refusals and (left_s := slow_until_s - time.monotonic()) > QUIET_S:
         await asyncio.sleep(min(QUIET_S, left_s - QUIET_S))
         outcome.refusals = await still_growing(mirrors.link(command.name), topics, missing)
@@ -170,7 +170,8 @@ async def _prepare_promotion(
         return
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
-    # Without them, groups would skip or repeat records, or could not read them.
+    # What a promotion requires, each with the command that goes on without it. Without offsets, groups would skip or
+    # repeat records. Without schemas, they could not read them.
     without = {
         GROUP_OFFSETS: f"failover {command.name}",
         # Not `failover`, which does not copy the last offsets of groups.
@@ -234,7 +235,9 @@ async def _set_state(mirrors: Mirrors, command: ChangeTopics, outcome: Outcome) 
 
 
 async def _wait_for_ends(mirrors: Mirrors, topics: Sequence[TopicStatus]) -> None:
-    """Copies grow until their leaders know that they must stop. Only those that lack records are waited for."""
+    """Wait until the leaders report the final end offsets of the copies that lag.
+
+    A copy still grows until its leader learns that it must stop."""
     waiting = [(topic.name, each.partition) for topic in topics for each in topic.partitions if each.lag]
 
     def have_all_ended() -> bool:
@@ -298,7 +301,7 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
 async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) -> Outcome:
     from millstream.broker.extensions.mirrors.outgoing import sync_now
 
-    # First, because the offsets of groups can only be translated for records that were sent before.
+    # Read the status before the sync, which can only translate group offsets for records that were already sent.
     status = await describe_one(mirrors, name)
     skipped, ends = await sync_now(name, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]

@@ -30,7 +30,8 @@ async def find_own(
     if not topics:
         return frozenset()
     source_names, sent = None, sent_to(image, source_cluster_id)
-    with suppress(ClientError, KafkaError):  # the ids are enough then, but exclude some other topics, too
+    # If the source does not list its mirrored topics, topic ids alone decide. That excludes some other topics, too.
+    with suppress(ClientError, KafkaError):
         source_names = await ask(mirrored_topics)
     found = set()
     for target, topic in topics.items():
@@ -49,7 +50,8 @@ def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
     for mirror in image.mirrors.values():
         if mirror.settings.get("mirror.direction") != "out" or mirror.source_cluster_id != cluster_id:
             continue
-        with suppress(ConfigError):  # it cannot write anything
+        # A mirror with invalid settings writes no topics.
+        with suppress(ConfigError):
             settings = parse_settings(mirror.settings)
             topics = [topic for topic in image.topics_by_name if not is_internal(topic)]
             found.add(TABLE_TOPIC.format(mirror.name))

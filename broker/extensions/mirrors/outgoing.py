@@ -152,7 +152,9 @@ class Outgoing:
             try:
                 self._copy_until_error()
             except (BatchRefused, NeedsLongerTransactions):
-                failures = -1  # only its partition waits longer each time, and its status has the reason
+                # Reset the backoff (1 is added below). Only the affected partition waits longer, and its status says
+                # why.
+                failures = -1
             except (ClientError, KafkaError, ProtocolError, OSError) as error:
                 self._failed(str(error))
             except Exception:

@@ -121,7 +121,7 @@ class PartitionOffsets:
         self.leader_epoch, self.checksum = leader_epoch, checksum
         step = len(runs) // RUNS_AT_ONCE_MAX + 1
         entries: list[Entry] = []
-        # The last one says where to go on.
+        # Keep every `step`-th run, and always the last one, because it says where copying resumes.
         for run in [*runs[:-1:step], runs[-1]]:
             if lost:
                 self._lost[run.source] = lost

@@ -190,7 +190,7 @@ class Rounds:
         A request without an answer counts against all its partitions. Trying half of them finds the healthy ones."""
         failures = {one: found.failures for one in wanted if (found := self._refusals.get(one)) and found.has_aborted}
         others = [one for one in wanted if one not in failures]
-        # The others come first on each connection.
+        # If there are both kinds, they take turns. On a new connection, the partitions in `others` come first.
         if not failures or time.monotonic() < self._lasting.doubtful_at_s or (others and self._number % 2 == 0):
             return others
         return sorted(failures, key=lambda one: (failures[one], random.random()))[: (len(failures) + 1) // 2]
@@ -278,7 +278,7 @@ class Rounds:
         if not batches:
             return {}
         extra_wait_s = self._extra_wait_s(self._large(batches))
-        # First, so that no records are written only to be aborted.
+        # Add the table's partition to the transaction first. If that fails, no records are written only to be aborted.
         _require_table(self._producer.add({self._table_partition}))
         began_s = time.monotonic()
         written: dict[TopicPartition, list[OutgoingBatch]] = {}

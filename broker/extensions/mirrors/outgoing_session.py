@@ -96,7 +96,8 @@ class OutgoingSession:
         refreshed_s, must_copy_groups = -math.inf, False
         while not self._is_stopped.is_set():
             if self._have_topics_changed() or time.monotonic() >= refreshed_s + self._interval_s:
-                if must_copy_groups:  # there was no pause since
+                # The groups were not copied since the last check of the topics, so copy them before the next one.
+                if must_copy_groups:
                     copy_groups(self._snapshot())
                 self._has_left_out = self._rounds.misses_partition = False
                 skipped, self.has_begun = skipped_by(self._find_topics), True
@@ -179,7 +180,8 @@ class OutgoingSession:
         new = self._led([(name, each.partition) for each in topic.partitions], skip)
         for one in new:
             if one in refusals and refusals[one].retry_at_s == math.inf:
-                del refusals[one]  # the topic may be another one by now. If it is not, this is found again
+                # Lift a permanent refusal, because the topic may have been created again. Otherwise it recurs.
+                del refusals[one]
         table = {one: self._table.get((name, topic_id, one[1])) for one in new}
         known = {one: offsets for one, offsets in table.items() if offsets is not None and offsets.target_end}
         ends = list_offsets(self._target, list(map(self._at_target, known)), LATEST)

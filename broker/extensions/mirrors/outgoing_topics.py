@@ -105,7 +105,7 @@ def _accepted(configs: Mapping[str, str], validate: Callable[[Mapping[str, str]]
             return False
         return True
 
-    # Usually one is refused, and a policy can demand some of the others.
+    # Try to leave out one setting at a time. Usually only one is refused, and a policy can demand some of the others.
     for name in configs:
         if is_accepted(others := {each: value for each, value in configs.items() if each != name}):
             return others

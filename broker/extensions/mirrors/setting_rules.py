@@ -94,7 +94,8 @@ def plan(
 
     `why_kept` says why the copy keeps its value. It returns nothing if it does not."""
     found = {each.setting: each for each in differences(source, target)}
-    # These have the same value now, and keep it when the default of the copy's brokers changes.
+    # Also copy settings that are set at the source and only equal the target's default, because that default can
+    # change.
     changes = {
         name: config.value
         for name, config in source.items()

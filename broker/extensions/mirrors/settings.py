@@ -195,7 +195,8 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
             f"'_' and '-', and does not begin with '__'. This is {prefix!r}",
             key=PREFIX,
         )
-    if "@" in settings.schema_registry_url:  # addresses are shown
+    # Refuse a login in the URL, because the URL is shown to users and passwords must not be.
+    if "@" in settings.schema_registry_url:
         raise ConfigError(
             "give the login in schema.registry.basic.auth.user.info, as USER:PASSWORD, and not in the address",
             key="schema.registry.url",

@@ -292,7 +292,8 @@ def _complete_outgoing(status: MirrorStatus, ends: Mapping[tuple[str, int], int]
                 each.source_end_offset = max(each.source_end_offset, end)
                 each.lag = max(0, each.source_end_offset - each.end_offset)
                 if each.state == STALLED and not (each.lag or each.reason or status.problem):
-                    each.state, each.behind_ms = MirrorState.MIRRORING.name, 0  # it has not had to wait for its turn
+                    # A partition without lag or problem is not stalled, even if no round has served it lately.
+                    each.state, each.behind_ms = MirrorState.MIRRORING.name, 0
     if status.totals is None:
         return
     for topic in status.topics:

@@ -141,7 +141,8 @@ async def copy_new_schemas(run: MirrorRun) -> None:
     asked_s, source = time.monotonic(), run.source
     async with source.copying_schemas:
         if source.schemas_read_s >= asked_s:
-            return  # for another client that waited
+            # The schemas were read for another client while this one waited for the lock.
+            return
         pause_s = max(NEW_SCHEMAS_PAUSE_S, 2 * source.reading_schemas_s)
         await asyncio.sleep(source.schemas_read_s + pause_s - time.monotonic())
         if _has_ended(run.image, run.mirror.name) or not await _has_registry(run):
@@ -244,7 +245,8 @@ def _has_ended(image: MetadataImage, mirror: str) -> bool:
 def _states(image: MetadataImage, mirror: str) -> set[MirrorState]:
     states = {MirrorState(topic.state) for topic in image.mirror_topics.values() if topic.mirror == mirror}
     if mirror in image.mirrors and image.mirrors[mirror].deleted_topics:
-        states.add(MirrorState.STOPPED)  # they were promoted before
+        # Deleted topics count as stopped, because they were promoted before their deletion.
+        states.add(MirrorState.STOPPED)
     return states
 
 

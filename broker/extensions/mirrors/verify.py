@@ -182,7 +182,8 @@ class Verifier:
             if copied < count:
                 differs("topic", name, f"it has {count} partitions at the source, and {copied or 'none'} at the copy")
             partitions += [(name, index) for index in range(min(count, copied))]
-        _ = self._table  # before the ends, so that both sides have what it lists
+        # Load the table of offsets before the end offsets, so that both sides have all records that it lists.
+        _ = self._table
         targets = _sides(self._target, [(target_name(name), index) for name, index in partitions])
         sources, pairs = _sides(self._source, partitions), []
         for name, index in partitions:
@@ -327,7 +328,7 @@ class Verifier:
         found = ours[target.partition].start if target.partition in ours else None
         promoted = self._promoted.get(target.partition, math.inf)
         name, wanted = "{} in {}-{}".format(group, *one), int(min(wanted, promoted))
-        # A group that has gone on at the copy has got them again already.
+        # Report finished jobs that the copy would deliver again, unless the group has already read past them there.
         if position.finished != 0 and wanted < promoted and (found is None or found <= wanted):
             remarks = self.report.unchecked if position.finished is None else self.report.differences
             remarks.append(Skipped(FINISHED_JOBS, f"of {name}", why_repeated(position)))

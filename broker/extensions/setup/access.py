@@ -49,7 +49,7 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
         if set(logins.values()) == {None}:
             untested.append(name)
         mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
-        # The one that has shown the difference comes last, so that the next run sees it if this one stops.
+        # Change a mechanism whose login failed last. If this run stops halfway, the next one still sees the difference.
         mechanisms.sort(key=lambda each: logins.get(each) is False)
         if mechanisms:
             credentials = [

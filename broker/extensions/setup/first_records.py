@@ -87,7 +87,8 @@ class FirstRecords:
         wanted = {index: len(each) for index, each in records.by_partition.items()}
         counts = counts_of_leaders(client, name, used)
         starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
-        # Here, our records can have been deleted. Unless some are found, they count as written.
+        # Partitions in which retention or compaction may have deleted our records. Unless some of them are found, all
+        # count as written.
         cleaned = {i for i in used if starts[i] or (is_compacted(state.settings) and ends[i] >= wanted.get(i, 0))}
         # Leaders forget a producer after a day, but its batches are still in the log. The log is only read if there is
         # a sign of a stopped run, and to its end only if it began with ours.
@@ -108,7 +109,7 @@ class FirstRecords:
             found, end = counts.get(index, {}), ends.get(index, 0)
             if index in read_until and found.get(producer_id) != count:
                 found |= counts_in_log(client, (name, index), read_until[index], end)
-            # Records after the end offset still wait for replicas. Sending them again waits, too.
+            # Count only up to the high watermark. Later records are sent again, which waits until replicas have them.
             written[index] = min(found.get(producer_id, count if index in cleaned else 0), end)
         return written
 

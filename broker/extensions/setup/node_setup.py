@@ -120,7 +120,7 @@ class NodeSetup:
 
     async def _apply(self) -> None:
         of_file = self._setup.of_file
-        # First, because this node may need them to reach the others.
+        # Apply users and ACLs first, because this node may need them to reach the other nodes.
         await self._repeat(lambda: Setup(users=of_file.users, acls=of_file.acls))
         if self._main_part().topics.keys() - self._services.metadata.image.topics_by_name.keys():
             with suppress(TimeoutError):

@@ -144,7 +144,7 @@ def _add_partitions(client: Client, topic: Topic, count: int, *, validate_only: 
         except KafkaError as error:
             if error.code is not ErrorCode.INVALID_PARTITIONS:
                 raise
-            # Another run may have added them. Otherwise the broker's reason counts.
+            # Another run may have added the partitions, so wait for them. If they do not appear, raise the first error.
             try:
                 wait_for_topics(client, [topic])
             except KafkaError:

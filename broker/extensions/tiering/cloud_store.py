@@ -54,7 +54,7 @@ class CloudStore:
                 try:
                     await self._put(key, _chain(first, second, parts))
                 except Exception:
-                    # On a slow link, each request may have failed because of the others.
+                    # Halve the concurrent uploads: on a slow link, this one may have failed because of the others.
                     self._uploads_max = max(1, self._uploads_max // 2)
                     raise
                 self._uploads_max = min(UPLOADS_MAX, self._uploads_max + 1)

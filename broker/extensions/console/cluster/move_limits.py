@@ -89,7 +89,7 @@ def _removals(image: MetadataImage) -> Steps[_Changes]:
             ResourceType(kind), ()
         )
         present = [each for each in names if each in values]
-        # The settings of all brokers are not those of a move.
+        # An empty name means the defaults for all brokers. They stay, because no move has set them.
         if present and name:
             changes[ResourceType(kind), name] = Alterations(delete=present)
         yield

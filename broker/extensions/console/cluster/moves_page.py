@@ -161,7 +161,7 @@ async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: Mov
     if throttle:
         moves = _new_moves(visitor.view.whole(ALTER_CLUSTER), wanted)
         try:
-            # Before they start, so that no node copies faster at first.
+            # Set the limit before the moves start, so that no node copies faster at first.
             await limits.set(visitor, moves, throttle)
             response = await visitor.call(request)
         finally:

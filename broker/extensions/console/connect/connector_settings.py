@@ -22,7 +22,7 @@ def read_settings(text: str) -> dict[str, str]:
             continue
         name, found, value = line.partition("=")
         if found and name.strip():
-            # Spaces are part of passwords and separators. Only `name = value` has one that belongs to its sign.
+            # Keep spaces, which can be part of passwords and separators. Only `name = value` loses one after `=`.
             value = value.removeprefix(" ") if name.endswith(" ") else value
             settings[name.strip()] = value.strip() if name.strip() in _WITHOUT_SPACES else value
         else:

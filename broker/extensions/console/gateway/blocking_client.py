@@ -53,7 +53,7 @@ class BlockingClient(Client):
 
 
 class _Connection(Connection):
-    """It has no socket: the event loop sends its requests."""
+    """A connection without a socket: the event loop sends its requests."""
 
     def __init__(self, connect: Connect, node_id: int, loop: asyncio.AbstractEventLoop, timeout_s: float) -> None:
         self.address = f"node {node_id}"

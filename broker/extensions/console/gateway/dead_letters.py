@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class DeadLetters:
-    """Its methods raise HttpError, ClientError and KafkaError."""
+    """Reads and gives back dead letters for visitors. The methods raise HttpError, ClientError and KafkaError."""
 
     def __init__(self, node: Visitor) -> None:
         self._node = node

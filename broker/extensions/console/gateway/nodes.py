@@ -58,5 +58,5 @@ async def disks(visitor: Visitor) -> dict[int, tuple[int, int]]:
         )
         return node_id, (response.results[0].total_bytes, response.results[0].usable_bytes)
 
-    # The other parts of the page say that a node does not answer.
+    # The notes about nodes that do not answer are dropped, because other parts of the page name these nodes.
     return dict(await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The disk", []))

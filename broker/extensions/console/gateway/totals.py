@@ -57,14 +57,14 @@ class Totals:
         self._slices = slices
 
     async def nodes(self) -> list[NodeView]:
-        """Without the sizes of their disks."""
+        """The nodes of the cluster, without the sizes of their disks."""
         return await self._slices.run(_node_views(self._services))
 
     async def overview(self, visitor: Visitor) -> Overview:
         topics = list(self._services.metadata.image.topics_by_name.values())
         # The list of topics, which most people visit next, then has rates at once.
         read = self._reader.read_with_rates if len(topics) <= RATES_MAX else self._reader.read
-        # At once, so that a node that does not answer costs its time limit only once.
+        # Ask concurrently, so that a node that does not answer delays the page by only one timeout.
         logs, found, sizes = await asyncio.gather(read(topics), visitor.findings(self._slices), disks(visitor))
         nodes = [with_disk(node, *sizes.get(node.node_id, (None, None))) for node in await self.nodes()]
         return await self._slices.run(_overview(self._services, logs, [finding.text for finding in found], nodes))

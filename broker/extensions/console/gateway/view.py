@@ -70,7 +70,7 @@ class ClusterView:
         return self._permissions.visible(topics, DESCRIBE_TOPIC, "name")
 
     def topic(self, name: str, permission: Permission = DESCRIBE_TOPIC) -> TopicImage | None:
-        """None if it does not exist. `permission` is what the user wants to do with it."""
+        """The topic, or None if it does not exist. `permission` is what the user wants to do with it."""
         assert permission.resource is Resource.TOPIC
         self._permissions.require(permission, name)
         return self._services.metadata.image.topic(name)
@@ -80,7 +80,7 @@ class ClusterView:
         return None if topic is None else self.topic(topic.name, permission)
 
     def topic_settings(self, name: str) -> TopicSettings | None:
-        """None if the user may not see them."""
+        """The settings of a topic. None if the user may not see them."""
         return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
 
     def can_delete_records(self, topic: str) -> bool:
@@ -98,7 +98,7 @@ class ClusterView:
         return bytes_max
 
     def dead_letter_topic(self, group: str) -> str:
-        """Empty if the group does not keep its failed jobs."""
+        """The name of the group's dead letter topic. Empty if the group does not keep its failed jobs."""
         self._permissions.require(DESCRIBE_GROUP, group)
         return self._services.metadata.image.resource_configs(ResourceType.GROUP, group).get(DEAD_LETTER_QUEUE, "")
 

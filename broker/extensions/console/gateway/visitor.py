@@ -75,10 +75,10 @@ class Visitor:
         return BlockingClient(self.connect, self._services.node_id, timeout_s)
 
     def registry_to_read(self) -> AskRegistry | None:
-        """None if the cluster has no schema registry."""
+        """A function that reads from the schema registry. None if the cluster has no registry."""
         self.require(READ_TOPIC, SCHEMAS)
         registry = self._registry
-        # Without the other parameters, it can change nothing.
+        # The lambda passes on no body and no method, so the caller cannot change anything.
         return None if registry is None else lambda path, query: registry(path, query)
 
     def registry_to_change(self) -> CallRegistry | None:
@@ -134,7 +134,7 @@ class _CheckedConnection(PeerConnection):
         assert key is not None
         if needed is None:
             assert self._node_id == services.node_id, f"{key.name} has no rule, so no other node may get it"
-            # The handler checks the visitor.
+            # This node's own handler checks the visitor's permissions, because it gets the visitor's session.
             own = OwnNode(services, replace(self._session, listener_name=_listener_of_nodes(services)))
             return await own.send(request, response_type, version=version, timeout_ms=timeout_ms)
         for permission, name in needed:

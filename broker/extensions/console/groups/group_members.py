@@ -69,7 +69,7 @@ async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping
         if described is not None:
             found[name] = described
     if not found and any(group.error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS for group in classic.groups):
-        # Otherwise the page would say that there is no such group.
+        # Report the loading coordinator. An empty result would make the page say that there is no such group.
         raise PeerUnreachable("it has just started, and still loads them. Try again in a moment")
     return found
 

@@ -198,7 +198,7 @@ class GroupReader:
             for group in offsets.groups:
                 about = described[group.group_id]
                 committed = await self._slices.run(_committed(group))
-                # After an error, nobody knows which partitions have no offset.
+                # If OffsetFetch failed, leave out the assigned topics. Their partitions would seem to have no offset.
                 topics = frozenset() if group.error_code else await self._slices.run(_assigned_topics(visitor, about))
                 of_group = GroupOffsets(group.group_id, len(about.members), committed, subscribed=topics)
                 found.append(_Found(node_id, about, of_group))

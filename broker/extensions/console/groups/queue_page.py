@@ -47,7 +47,7 @@ FAILED_SHOWN = 50
 # How many failed jobs one click gives back. The rest needs another click.
 RETURNED_MAX = 1000
 CHARACTERS_MAX = 4_000
-# For the dead letters that a page shows, and how many pages read them at the same time.
+# How long a page reads dead letters, and how many pages may read them at the same time.
 READ_S = 3.0
 READERS_MAX = 2
 

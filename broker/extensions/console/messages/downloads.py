@@ -19,7 +19,7 @@ from millstream.broker.extensions.console.messages.message_section import time_t
 from millstream.broker.extensions.console.messages.messages import CompleteMessage, Message
 
 CSV_COLUMNS = ("partition", "offset", "time", "key", "value", "headers")
-# Without it, Excel does not read UTF-8.
+# Excel reads a CSV file as UTF-8 only if it begins with this mark.
 BYTE_ORDER_MARK = "\ufeff"
 _NUMBER = re.compile(r"[+-]?\d+([.,]\d+)?", re.ASCII)
 # Matches where a formula could begin. It includes the wide forms of =+-@, which Excel takes for the same.

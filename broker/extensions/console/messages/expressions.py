@@ -13,7 +13,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 # Processor time for all texts together.
 TIME_S_MAX = 2.0
-# So long, a search keeps the interpreter's lock. Most need less, and would wait for a busy node to get it back.
+# How long a search may hold the GIL. Most searches need less, and on a busy node they would wait to get it back.
 LOCKED_S_MAX = 0.002
 
 

@@ -31,7 +31,8 @@ from millstream.protocol.errors import KafkaError
 CLIENT_TIMEOUT_S = 10.0
 # Requests that send lines at the same time. Each needs a thread for as long as the brokers take.
 SENDERS_MAX = 2
-# A browser sends up to four times as many, see `MESSAGE_BYTES_MAX` of the admin port.
+# The size limit of a file with lines. Form encoding can make it four times as large, see `MESSAGE_BYTES_MAX` of the
+# admin port.
 FILE_BYTES_MAX = 1_000_000
 FORMATS = {InputFormat.VALUE: "A value", InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}'}
 

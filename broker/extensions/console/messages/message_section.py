@@ -52,7 +52,7 @@ TRANSACTIONS = {
     ),
     Transaction.ABORTED: ("aborted", "Its transaction was aborted. Consumers with read_committed do not get it."),
 }
-# How others name the fields of a value.
+# Matches the prefixes that other Kafka consoles put before the path of a field, such as `value.`.
 _OF_OTHER_CONSOLES = re.compile(r"(?:record\.|message\.)?value\.|payload\.")
 _INSIDE_BRACKETS = re.compile(r"(?<=[{\[])\s+|\s+(?=[}\]])")
 
@@ -139,7 +139,7 @@ def _copying(topic: str, message: Message) -> Html:
 
 
 def _why_empty(view: TopicDetails, messages: Messages, query: MessageQuery) -> str:
-    # A follower learns a moment later that there are messages.
+    # The count can be that of a follower, which learns of new messages a moment later. So check what was read, too.
     if view.summary.records == 0 and not messages.examined:
         return "This topic has no messages."
     if not messages.end:

@@ -201,7 +201,7 @@ class _Reading:
         self._clock = asyncio.get_running_loop().time
         self._ends_at = self._clock() + (SEARCH_SECONDS_MAX if is_search else SECONDS_MAX)
         self._scans: list[_Scan] = []
-        # Partitions without a scan, because nobody says where they begin and end.
+        # Partitions that are not read, because their start or end offset is unknown.
         self._unknown: list[int] = []
         self._examined = 0
         self._is_cut = False

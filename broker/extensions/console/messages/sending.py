@@ -111,7 +111,7 @@ async def new_message(
     view.keeps_empty_key = record.key == b""
     if key.is_truncated or value.is_truncated:
         view.notes.append("The message is too long for this page, and was cut. Send it again without changes instead.")
-    # Their formats write these headers again.
+    # Leave out the headers that name a schema. Sending adds them again, from the format of the key or value.
     written_again = [HEADERS[side] for side in SIDES if _is_named_in_header(record, side)]
     for name, data in record.headers:
         if name in written_again:

@@ -85,7 +85,8 @@ class TopicClient:
         committed = await self._fetch(partition, offset, IsolationLevel.READ_COMMITTED)
         if committed is None or committed.data:
             return committed
-        # From the last stable offset on, only this returns records.
+        # An empty result can mean that `offset` is at or after the last stable offset. Only READ_UNCOMMITTED returns
+        # records there.
         return await self._fetch(partition, offset, IsolationLevel.READ_UNCOMMITTED)
 
     async def _fetch(self, partition: int, offset: int, isolation: IsolationLevel) -> Fetched | None:

@@ -12,8 +12,9 @@ from html import escape
 from urllib.parse import quote, urlencode
 
 EMPTY_ELEMENTS = {"br", "input", "link", "meta"}
-# Some are letters for Unicode, such as the Hangul fillers. Joiners belong to emoji and to Persian or Indian scripts.
-# After a Latin letter, they only make two names look the same.
+# Matches invisible characters. For Unicode, some of them are letters, such as the Hangul fillers.
+# Joiners belong to emoji and to Persian or Indian scripts. After a Latin letter, they only make two names look the
+# same.
 _INVISIBLE = re.compile(
     "[\x00-\x1f\x7f-\x9f\xad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b\u200e\u200f\u2028-\u202e"
     "\u2060-\u206f\u2800\u3164\ufeff\uffa0\ufff0-\ufffb\ud800-\udfff\U000e0000-\U000e0fff]"
@@ -21,7 +22,7 @@ _INVISIBLE = re.compile(
 )
 _LINES = re.compile(r"([\r\n\t])")
 _LINE_BREAKS = {"\r", "\n", "\t"}
-# HTML does not allow them, and attributes have no escapes for them.
+# Matches control characters that HTML does not allow. Attributes have no escapes for them.
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
 _REPLACEMENTS = dict.fromkeys([*range(0x09), *range(0x0B, 0x20), 0x7F], "\N{REPLACEMENT CHARACTER}")
 

@@ -84,7 +84,8 @@ def error_page(reason: str, path: Sequence[str], status: HTTPStatus) -> Html:
     title = ERROR_TITLES.get(status, "Not possible")
     is_part_of_item = len(path) > 2 and path[0] not in ("access", "connect")
     if path[0] == "nodes" and not is_part_of_item:
-        path = ("",)  # the overview lists them
+        # Link to the overview, which has the list of nodes.
+        path = ("",)
     return page(
         title,
         element("h1", title),

@@ -85,7 +85,7 @@ class Duplicates:
 
     async def begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
         """Create the topic `to` with the settings of `source`, and its `messages` if wanted. Returns the name."""
-        # One after the other, so that requests at the same time keep to the limit.
+        # Handle one request at a time, so that concurrent requests cannot exceed RUNNING_MAX.
         async with self._beginning:
             return await self._begin(visitor, source, form)
 
@@ -113,7 +113,8 @@ class Duplicates:
         )
         response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
         check(response.topics[0])
-        if name in self._duplicates:  # for a former topic with this name
+        # Stop a duplicate that was filling a deleted topic with the same name.
+        if name in self._duplicates:
             self._duplicates.pop(name).stop()
         if with_messages:
             while len(self._duplicates) >= KEPT_MAX:
@@ -126,7 +127,7 @@ class Duplicates:
 
 
 class _Duplicate:
-    """The messages of one topic."""
+    """Copies the messages of one topic to its duplicate."""
 
     def __init__(self, visitor: Visitor, source: TopicImage, target: str, target_id: bytes) -> None:
         self.progress = DuplicateProgress(source.name)

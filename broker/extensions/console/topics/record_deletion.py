@@ -126,7 +126,7 @@ async def delete_records(visitor: Visitor, topic: TopicImage, form: Mapping[str,
     try:
         ends = await client.offsets(offsets, LATEST)
         _require_within(topic, offsets, ends)
-        # The notes name the partitions whose end is unknown.
+        # Partitions whose end offset is unknown are skipped. `client.notes` reports them below.
         await client.delete_records({partition: offsets[partition] for partition in ends})
     finally:
         client.close()
