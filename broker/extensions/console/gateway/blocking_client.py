@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import CancelledError
 from typing import TypeVar
 
 from millstream.broker.client.client import Bootstrap, Client
@@ -15,6 +16,7 @@ from millstream.protocol import Request, Response
 
 # The event loop ends a request after its timeout. A thread waits so much longer, in case the loop has stopped.
 MARGIN_S = 1.0
+STOPPED = "it was stopped"
 
 R = TypeVar("R", bound=Response)
 
@@ -32,13 +34,15 @@ class BlockingClient(Client):
 
     def any(self) -> Connection:
         if self._is_interrupted:
-            raise ClientError("it was stopped")
+            raise ClientError(STOPPED)
         return self._own
 
     def interrupt(self) -> None:
-        """Let the thread fail at its next attempt to find a broker."""
+        """End the request that the thread waits for, and let it find no broker. Call it on the event loop."""
         self._is_interrupted = True
         self._leaders.clear()
+        self._own.interrupt()
+        super().interrupt()
 
     def _new_connection(self, address: Address) -> Connection:
         if address not in self._brokers.values():
@@ -63,6 +67,8 @@ class _Connection(Connection):
         self._loop = loop
         self._timeout_s = timeout_s
         self._peer: PeerConnection | None = None
+        self._is_interrupted = False
+        self._sending: asyncio.Task[object] | None = None
 
     def send(
         self, request: Request, response_class: type[R], *, max_version: int | None = None, extra_wait_s: float = 0.0
@@ -72,6 +78,9 @@ class _Connection(Connection):
         version = self.version(key, max_version=max_version)
 
         async def send() -> R:
+            if self._is_interrupted:
+                raise ClientError(STOPPED)
+            self._sending = asyncio.current_task()
             self._peer = self._peer or self._connect(self._node_id, "console")
             return await self._peer.send(request, response_class, version=version, timeout_ms=timeout_s * 1000)
 
@@ -81,8 +90,15 @@ class _Connection(Connection):
         except TimeoutError:
             sending.cancel()
             raise TimedOut(f"{self.address} did not respond in time") from None
+        except CancelledError:
+            raise ClientError(STOPPED) from None
         except PeerUnreachable as error:
             raise Unreachable(f"{self.address} did not answer: {error}") from None
+
+    def interrupt(self) -> None:
+        self._is_interrupted = True
+        if self._sending is not None:
+            self._sending.cancel()
 
     def close(self) -> None:
         if self._peer is not None:
