@@ -14,8 +14,8 @@ from itertools import islice
 from typing import TypeVar
 
 from millstream.broker.client.dead_letters import DeadLetter, DeadLetterQueue, Outcome
-from millstream.broker.event_loop.background import in_worker
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_GROUP, READ_TOPIC, WRITE_TOPIC
 
@@ -58,4 +58,4 @@ class DeadLetters:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
         visitor.require(READ_TOPIC, topic)
         with closing(self._node.blocking_client(CLIENT_TIMEOUT_S)) as client:
-            return await in_worker(lambda: work(DeadLetterQueue(client, group, topic)))
+            return await on_own_thread(lambda: work(DeadLetterQueue(client, group, topic)))

@@ -12,8 +12,8 @@ from http import HTTPStatus
 from millstream.broker.client.client import Client
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import InvalidRecord, Producer
-from millstream.broker.event_loop.background import in_worker
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import action, labelled, select, text_field
 from millstream.broker.extensions.schemas.record_lines import (
@@ -64,7 +64,7 @@ class LineSender:
             raise HttpError(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"{reason}. Use {_command(topic.name)}")
         async with self._senders:
             with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
-                await in_worker(self._send, client, topic, text, parse)
+                await on_own_thread(lambda: self._send(client, topic, text, parse))
 
     def _send(self, client: Client, topic: TopicImage, text: bytes, parse: LineParser) -> None:
         records = _read(text, parse, len(topic.partitions))

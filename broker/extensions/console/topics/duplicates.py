@@ -18,12 +18,13 @@ from typing import TypeVar
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.producer import Producer
 from millstream.broker.client.resumable_producer import next_batch
-from millstream.broker.event_loop.background import growing_pause_s, in_worker
+from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
+from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import REFRESH_S, action, button, labelled, topic_name_field
 from millstream.broker.extensions.console.topics.topic_actions import TIMEOUT_MS
@@ -185,7 +186,7 @@ class _Duplicate:
             for records in batches:
                 if self._visitor.view.topic_with_id(self.target_id) is None:
                     raise _Stopped("a topic was deleted")
-                await in_worker(self._write, partition, records, compression)
+                await on_own_thread(partial(self._write, partition, records, compression))
             self.progress.done += part.next_offset - offset
             offset = part.next_offset
             quota_wait_s = self._visitor.quota_wait_ms(part.size_bytes) / 1000
