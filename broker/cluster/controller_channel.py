@@ -19,7 +19,8 @@ from millstream.protocol.messages.internal import ForwardRequest, ForwardRespons
 R = TypeVar("R", bound=Response)
 M = TypeVar("M", bound=Message)
 
-# Pause before the next attempt. A new leader may not have finished becoming the controller.
+# The pause before a request to the controller is repeated. A newly elected leader of the metadata log needs a moment to
+# become the active controller.
 RETRY_S = 0.01
 FORWARD_VERSION = 0
 # The timeout of forwarded requests that have none of their own. Shorter than the clients' default of 30 s.

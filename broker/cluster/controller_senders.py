@@ -26,7 +26,7 @@ logger = logging.getLogger(__name__)
 class ControllerSenders:
     """Recognises the controllers among the senders of Raft messages.
 
-    `reached` has the IP address of each host that this node has connected to."""
+    `reached` maps each host name that this node has connected to, to the IP address that it had."""
 
     def __init__(
         self,

@@ -17,22 +17,24 @@ from dataclasses import dataclass
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import PeerUnreachable
 
-# How long an answer waits for a leader that hangs, counted from the first probe. An election takes about 50 ms.
+# How long a Metadata or FindCoordinator response waits for a leader that does not answer its probe, counted from the
+# start of the probe. Electing another leader takes about 50 ms.
 CONFIRMATION_S = 0.3
-# Pause after a failed probe. If only the link between two nodes is cut, answers are delayed once per pause.
+# The pause after a failed probe before the same broker is probed again. If only the link to that broker is cut,
+# responses to clients are thus delayed at most once in this time.
 NEXT_PROBE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class _Probe:
-    """A probe of one broker. Requests wait for it until `deadline_s` in loop time."""
+    """A running check of whether one broker is alive. Requests wait for it until `deadline_s`, in event-loop time."""
 
     task: asyncio.Future[None]
     deadline_s: float
 
 
 class Departures:
-    """Confirms leaders and lists fenced brokers. Call it on the event loop's thread only.
+    """Checks that leaders are alive before a response names them, and keeps fenced brokers listed for a while.
 
     `probe(node_id)` returns when that node has answered, or raises PeerUnreachable.
     """

@@ -34,7 +34,9 @@ def write_first_users(
     *,
     iterations: int = ITERATIONS_MIN,
 ) -> None:
-    """Add users that have a password for each of these SCRAM mechanisms, or change theirs. Raises StorageError."""
+    """Store SCRAM credentials of these users for the cluster's first start, one for each mechanism.
+
+    `passwords` is by user name. Existing credentials are replaced. Raises StorageError."""
     create_private(directory)
     changed = {(user, SCRAM_MECHANISMS[mechanism]) for user in passwords for mechanism in mechanisms}
     records = [

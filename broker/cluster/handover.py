@@ -15,7 +15,8 @@ from typing import Any
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol.messages.produce import ProduceRequest, ProduceResponse
 
-# A new leader that does not answer in this time has failed, too. Clients then send the records again.
+# The timeout of a produce request that is passed on to a new leader. After it, the client gets an error and sends the
+# records again.
 TIMEOUT_MS = 2_000
 
 
@@ -66,5 +67,5 @@ class Handover:
 
 
 async def _connect(peer: PeerConnection) -> None:
-    with suppress(PeerUnreachable):  # the first request tries again
+    with suppress(PeerUnreachable):  # ignored: the first request to this peer connects again
         await peer.connect()

@@ -1,4 +1,4 @@
-"""The id of this node's cluster, from `meta.properties` or else from the metadata log, which is then written there."""
+"""The id of this node's cluster: read from `meta.properties`, or learned from the metadata log and saved there."""
 
 from __future__ import annotations
 

@@ -36,15 +36,15 @@ VERSION = 2
 TIMEOUT_MS = 2_000.0
 # How long a voter waits for a leader to connect to it. After that, it sends join requests to the controllers.
 LEADER_WAIT_S = 5.0
-# The pause between two join requests. After an accepted one, it gives the leader's first message time to arrive.
+# The pause between two join requests. If a request was accepted, the leader's first message can arrive in this time.
 PAUSE_S = 0.5
-# A node stops asking for a vote after this many accepted join requests. A voter with a new disk normally gets its vote
-# back with the second one, and sees that in the log a moment later.
+# A node stops asking to become a voter after this many accepted join requests. A voter with a new disk normally becomes
+# a voter again with the second request, and sees that in the metadata log a moment later.
 ANSWERS_WITHOUT_VOTE_MAX = 10
 # If this many join requests in a row are accepted but no leader appears, the controller cannot connect to this node.
 ANSWERS_WITHOUT_LEADER_MAX = 10
 MISSING_VOTE_FILE = "waits-for-vote"
-# RaftMessages: the response has the active controller from this version on.
+# The first version of RaftMessages whose response names the active controller.
 LEADER_VERSION = 2
 # How long `find_cluster` waits. Controllers that start together with this node usually elect a leader in this time.
 CLUSTER_WAIT_S = 5.0
@@ -72,9 +72,10 @@ class QuorumMembership(Protocol):
 
 
 class QuorumJoiner:
-    """Asks the controllers at `addresses`, one after the other, if no leader is known. Runs until it is stopped.
+    """Sends join requests to the controllers at `addresses`, one after the other, while no leader is known.
 
-    `on_no_messages` is called if a controller keeps accepting this node, and its messages do not arrive."""
+    Runs until it is stopped. `on_no_messages` is called if a controller keeps accepting this node, but no Raft message
+    arrives here."""
 
     def __init__(
         self,
@@ -105,7 +106,8 @@ class QuorumJoiner:
         self._address_of = address_of
         self._has_logged_new_directory = False
         self._is_configured_voter = is_configured_voter
-        # A node asks for a vote until it has one. If an operator takes it, the node must not get it back by itself.
+        # Whether this node still asks to become a voter. It stops asking once it is one, so that it does not undo an
+        # operator's later removal from the voters.
         self._missing_vote = missing_vote
         self._answers_without_vote = 0
         self._refusal = ""
@@ -142,8 +144,9 @@ class QuorumJoiner:
     async def _find_leader(self) -> None:
         known = self._quorum.configuration.voters.get(self._node_id)
         has_votes = known == self._directory_id or (known == NO_DIRECTORY and not self._quorum.began_empty)
-        # A leader connects to its voters. But a voter with a new disk may have been removed without knowing it. And if
-        # this directory is a copy, the leader is connected to the process that has the original.
+        # A voter first waits for the leader to connect to it, but sends join requests after LEADER_WAIT_S. It may have
+        # been removed from the voters without knowing it. Or its directory is a copy, and the leader is connected to
+        # the process that has the original.
         if has_votes and (await self._has_new_leader(LEADER_WAIT_S) or not self._addresses()):
             return
         problems = []
@@ -165,7 +168,8 @@ class QuorumJoiner:
         if configuration.directory_of(self._node_id) in (NO_DIRECTORY, self._directory_id):
             return self._directory_id != configuration.voters[self._node_id] if is_voter else self._begins_as_voter
         if self._is_configured_voter:
-            # The log names another directory of this node. So it has no vote, although no operator took it.
+            # The metadata log has another directory id for this node. So the node lost its vote with its disk, not by
+            # an operator's decision, and asks to get it back.
             self._missing_vote.expect()
         if is_voter and not self._has_logged_new_directory:
             self._has_logged_new_directory = True
@@ -253,9 +257,9 @@ class QuorumJoiner:
 
 
 class MissingVote:
-    """Whether this node should get a vote and has none yet. It is remembered in a file.
+    """Remembers in a file that this node should become a voter, and is not one yet.
 
-    Errors are ignored: without the file, an operator has to give this node its vote (`millstream quorum add`)."""
+    File errors are ignored: without the file, an operator has to add the voter (`millstream quorum add`)."""
 
     def __init__(self, filesystem: Filesystem, directory: str) -> None:
         self._filesystem = filesystem
@@ -302,7 +306,7 @@ async def _ask_until_led(connector: PeerConnector, address: Address, node_id: in
                 if answer.cluster_id and answer.leader_id >= 0:
                     return answer.cluster_id
             except PeerUnreachable:
-                pass  # it may still be starting
+                pass  # the controller may still be starting, so ask again
             await asyncio.sleep(CLUSTER_PAUSE_S)
     finally:
         peer.close()

@@ -55,7 +55,8 @@ REFUSED_RETRY_MAX_S = 1.0
 # The timeout of a registration is long enough for the election of a controller.
 REGISTRATION_TIMEOUT_MS = 5_000.0
 SHUTDOWN_TIMEOUT_S = 5.0
-# How long to wait until this broker's image shows the new leaders. Without them, producers get an error.
+# How long a controlled shutdown waits until this broker's image shows the new leaders of its partitions. If it does not
+# know them, it cannot pass waiting produce requests on, and the producers get an error.
 HANDOVER_SEEN_TIMEOUT_S = 2.0
 TIMEOUT_CHECKS_PER_SESSION = 10
 TIMEOUT_CHECK_S_MIN = 0.001
@@ -77,7 +78,7 @@ class ReplicaFiles(Protocol):
 class BrokerLifecycle:
     """Registers this broker, sends its heartbeats, and requests its controlled shutdown.
 
-    The steps of `on_joined` run once, while the image is published that shows this incarnation unfenced.
+    `on_joined` runs once, during the publication of the first image that shows this run of the broker unfenced.
 
     `on_isolated(True)` is called when no controller has answered for one session timeout. By then the controller has
     fenced this broker, or it cannot receive anything from it. `on_isolated(False)` is called when a controller answers
@@ -127,7 +128,10 @@ class BrokerLifecycle:
         publisher.subscribe(self._on_image_change)
 
     def set_directory_state(self, metadata_offset: int, replica_files: ReplicaFiles) -> None:
-        """Store what this broker found in its data directory at startup, see `tagged_fields`."""
+        """Store what the registration and the heartbeats report about the data directory, see `tagged_fields`.
+
+        `metadata_offset` is where this node's metadata log ended at startup. The controller recognises an old backup by
+        it."""
         self._metadata_offset = metadata_offset
         self._replica_files = replica_files
 
@@ -141,7 +145,9 @@ class BrokerLifecycle:
         if not joined.done():
             joined.cancel()
             self._task.result()
-        # The image may show this broker unfenced before the response to that heartbeat is processed.
+        # This broker is unfenced, so the controller has received a heartbeat, but the response may not have arrived
+        # yet. Count the latest heartbeat as answered. Otherwise, after a long wait for a controller, the check below
+        # would take this broker for isolated.
         self._answered_s = max(self._answered_s, self._sent_s)
         self._check_controller_timeout()
 
@@ -222,7 +228,8 @@ class BrokerLifecycle:
             change.partition.leader == NO_LEADER and self._node_id in change.partition.replicas
             for change in delta.partition_changes
         ):
-            # The controller may need to know which replica has the most records.
+            # A partition with a replica here has no leader. Send a heartbeat now: it reports where this replica's log
+            # ends, which the controller may need to elect the replica with the most records.
             self._heartbeat_now.set()
 
     @property
@@ -238,9 +245,10 @@ class BrokerLifecycle:
 
     @property
     def _has_successors(self) -> bool:
-        """Whether one of `other_active_brokers` is still running.
+        """Whether another active broker is still running, and so could take over leadership.
 
-        If a whole cluster stops, the last brokers have no controller."""
+        A shutdown does not wait otherwise: if a whole cluster stops, its last brokers have no controller to answer
+        them."""
         return not self.other_active_brokers <= set(self._lost())
 
     # --- controller timeout --------------------------------------------------------------------------------------
@@ -258,7 +266,8 @@ class BrokerLifecycle:
             self._on_isolated(True)
 
     async def _controller_answered(self, sent_s: float, *, is_fenced: bool) -> None:
-        # The controller's timeout starts when it receives the heartbeat. This one starts earlier, at the send time.
+        # Count the session from when the heartbeat was sent. The controller counts from when it received it, so this
+        # broker notices a timeout no later than the controller fences it.
         self._answered_s = sent_s
         if self._is_isolated and not is_fenced:
             # First apply all changes that were committed meanwhile. Then this broker may act on its image again.
@@ -295,7 +304,8 @@ class BrokerLifecycle:
             if self._joined.is_set() and not answer.is_fenced:
                 await self._pause(self._config().broker_heartbeat_interval_ms / 1000)
             else:
-                # Changes of the image that let the controller unfence this broker end the pause early.
+                # This broker is still fenced, so send the next heartbeat soon. `_on_image_change` ends the pause early
+                # when the image shows the registration.
                 await self._pause(REGISTRATION_RETRY_S)
 
     async def _pause(self, seconds: float) -> None:
@@ -338,8 +348,8 @@ class BrokerLifecycle:
             self._wait_log.finished(asyncio.get_running_loop().time())
             if not answer.error_code:
                 self._broker_epoch = answer.broker_epoch
-                # If this process registers again, it must report an offset of at least this epoch. Otherwise, the
-                # controller would take its directory for an old copy, see `tagged_fields`.
+                # If this process registers again, it must report a metadata offset of at least this broker epoch. With
+                # a lower one, the controller would take its data directory for an old backup that may lack records.
                 self._metadata_offset = max(self._metadata_offset, answer.broker_epoch)
                 return
             if answer.error_code != refused_with:

@@ -48,8 +48,8 @@ def write_directory_state(
 ) -> None:
     """Add the metadata offset and the partitions that lost records to a registration.
 
-    `incomplete_partitions` has the topic id and partition of each. If they are too many to be named, the whole
-    directory counts as an old copy."""
+    `incomplete_partitions` has the topic id and partition of each. If there are too many to name, offset 0 is reported.
+    The controller then takes the directory for an old backup, in which every partition may lack records."""
     if len(incomplete_partitions) > PARTITIONS_MAX:
         metadata_offset = 0
     request.unknown_tagged_fields = [(METADATA_OFFSET_TAG, _OFFSET.pack(metadata_offset))]

@@ -1,4 +1,4 @@
-"""Log lines about a wait of unknown length: at its beginning, with growing pauses, and at its end."""
+"""Logs the progress of a wait of unknown length: a line at its start, more at growing intervals, and one at its end."""
 
 from __future__ import annotations
 

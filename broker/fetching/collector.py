@@ -35,13 +35,15 @@ _MAGIC_BY_VERSION = (0, 0, 1, 1)
 RECORD_BATCH_MIN_VERSION = 4
 # Limit of the uncompressed size when records are converted for an old client.
 DECOMPRESSED_BYTES_MAX = 256 * 1024 * 1024
-# Larger batches are converted in a thread instead of on the event loop.
+# A batch with more records or bytes than this is converted to an old message format on a worker thread, instead of on
+# the event loop.
 CONVERTED_RECORDS_MAX = 500
 CONVERTED_BYTES_MAX = 64 * 1024
 # Minimum size for sending records from the segment file with `sendfile`. For less, copying them through memory is
 # cheaper.
 STORED_BYTES_MIN = 512 * 1024
-# A smaller minimum applies once a response has `LONG_RESPONSE_BYTES`, so that a long response needs little memory.
+# Once a response has `LONG_RESPONSE_BYTES`, `sendfile` is used from the smaller size below on, so that a long response
+# holds few records in memory.
 LONG_RESPONSE_BYTES = 1024 * 1024
 LONG_RESPONSE_STORED_BYTES_MIN = 64 * 1024
 assert STORED_BYTES_MIN >= LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder copies shorter records"
@@ -84,7 +86,7 @@ class Collector:
         self.limits = limits
         # Reads records from object storage. None without tiered storage.
         self.remote_records: RemoteRecords | None = None
-        # What the last `read` found only in object storage.
+        # The partitions whose requested records the last `read` found only in object storage.
         self.remote_reads: list[RemoteRead]
         self._find = find
         self._choose_replica = choose_replica
@@ -165,7 +167,8 @@ class Collector:
             data.error_code = error.code
             data.records = b""
         except StorageError as error:
-            # Handled here, because a fetch that was waiting has no caller that could handle it.
+            # Turn the error into a code for this partition here: a fetch that resumes after a wait has no caller to
+            # catch it.
             logger.error("cannot read %s-%d for a fetch: %s", target.topic, request.partition, error)
             data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
             data.records = b""
@@ -229,7 +232,7 @@ def _set_offsets(data: PartitionData, partition: Partition) -> None:
 
 
 def _ends_wait(data: PartitionData) -> bool:
-    """Whether the client must get this immediately: an error, a divergence or a redirection to another replica."""
+    """Whether `data` must be sent at once: it has an error, a divergence or a redirection to another replica."""
     return data.error_code != ErrorCode.NONE or data.diverging_epoch.epoch != -1 or data.preferred_read_replica >= 0
 
 
@@ -267,7 +270,8 @@ class FetchWait(Deferred):
         self._loop = loop
         self._timer = loop.call_later(max_wait_ms / 1000, self._end)
         if slices is not None:
-            # Records may have been committed between two slices of the first read.
+            # Check all partitions once: records may have been committed during the first read, which paused between
+            # slices.
             for partition in partitions:
                 if self._baselines:
                     self._on_progress(partition)
@@ -303,7 +307,7 @@ class FetchWait(Deferred):
     def abandon(self) -> None:
         """End the wait because the client disconnected.
 
-        Read nothing, and release the request's place in the order of the connection."""
+        Nothing is read. The request is completed without a response."""
         if not self.resolved:
             self._stop_waiting()
             if self._reading is not None:

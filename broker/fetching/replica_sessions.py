@@ -31,13 +31,15 @@ from millstream.protocol.messages.fetch import (
     PartitionData,
 )
 
-# KIP-1166: how long a new high watermark waits for records to be sent with. A follower needs it soon, to serve
-# consumers or to be elected. But one response for each commit would double the number of fetches under light load.
+# KIP-1166: how long a follower's waiting fetch is held back after the high watermark moved, in case records arrive that
+# can go into the same response. A follower needs the high watermark soon, to serve consumers or to be elected. But one
+# response for each commit would double the number of fetches under light load.
 HIGH_WATERMARK_DELAY_S = 0.02
 UNKNOWN_HIGH_WATERMARK = 2**63 - 1
 # A session counts as in use for this long after a response. A healthy follower fetches again immediately.
 REQUESTS_APART_S_MAX = 2.0
-# How many event-loop iterations a response waits for more records, if each of them appends some.
+# A follower's waiting fetch is answered up to this many event-loop iterations later while producers keep appending, so
+# that one response carries more records.
 ITERATIONS_GATHERED_MAX = 3
 
 FindPartition = Callable[[bytes, int], Partition]
@@ -62,8 +64,8 @@ class ReplicaTarget:
         self.partition = partition
         self.request = FetchPartition()
         self.awaits_request = False
-        # True if this node's leadership ended after the follower's last request. Reads then fail until it sends a new
-        # one.
+        # True if this node's leadership ended after the follower's last request for this partition. Reads then fail
+        # until the follower requests it again.
         self.has_stale_role = False
         # High watermark and log start offset that the follower already knows.
         self.sent_offsets = (-1, -1)
@@ -230,7 +232,7 @@ class ReplicaSession:
 
     @property
     def is_appending(self) -> bool:
-        """Whether a log of this session has appended records that it has not written yet."""
+        """Whether a partition of this session has records that are appended, but not yet written and readable."""
         return any(target.partition.log.has_pending for target in self._with_records)
 
     def answer_waiting(self) -> FetchResponse:
@@ -261,7 +263,7 @@ class ReplicaSession:
     def _read(
         self, targets: list[ReplicaTarget], response: FetchResponse, topics: dict[bytes, FetchableTopicResponse]
     ) -> bool:
-        """Add the partitions to the response. Returns True if some of them have to wait for the next one."""
+        """Read `targets` into the response. Returns True if it is full, so that some must wait for the next one."""
         remaining = self._max_bytes
         for target in targets:
             if remaining <= 0:
@@ -425,7 +427,9 @@ class NoThrottle:
 
 
 def is_held_back(throttle: Throttle, partition: Partition, node_id: int) -> bool:
-    """Whether broker `node_id` must wait. An in-sync replica never does, because producers wait for it."""
+    """Whether the replication throttle holds back this partition's records for follower `node_id`.
+
+    It never does for an in-sync replica, because producers wait for it."""
     leading = partition.leading
     return (
         throttle.covers(partition.topic, partition.index)

@@ -56,7 +56,8 @@ class FetchTarget:
         )
 
     def sent(self, data: PartitionData) -> None:
-        # An error is repeated until it is resolved. Then the offsets are sent again.
+        # After an error, forget the sent high watermark. The first response without the error then counts as a change,
+        # so the client gets the offsets again.
         failed = data.error_code != ErrorCode.NONE
         self.sent_high_watermark = -1 if failed else data.high_watermark
         self.sent_last_stable_offset = data.last_stable_offset

@@ -38,7 +38,8 @@ class AppliedLog:
             batches.append(records)
             yield
         if changes:
-            # The offset is that of the last metadata change. So it does not depend on how entries are grouped.
+            # The image gets the index of the last metadata change as its offset, not that of the last entry. So the
+            # offset does not depend on which entries are applied together.
             yield from self._publisher.apply(batches, changes[-1].index)
         self._reached(entries[-1].index)
 

@@ -77,14 +77,16 @@ class LogStorage:
         self._bootstrap = bootstrap
         self._snapshot_file = SnapshotFile(filesystem, directory)
         self._hard_state = HardState()
-        # The newest state of all Readies, and the one that was last queued for the journal.
+        # `_newest_state` is the term, vote and commit index that the Raft core reported last. `_staged_state` is the
+        # one that was last queued for the journal.
         self._newest_state = self._staged_state = self._hard_state
         self._entries: list[Entry] = []
         # The journal sequence of each entry. Shows how much of the journal can be trimmed.
         self._sequences: list[int] = []
-        # Entries up to this index are no longer in `_entries`. The term is kept for the consistency check.
+        # Entries up to this index were discarded from `_entries`, because a snapshot covers them.
         self._compacted_index = 0
-        # The term of the entry at `_compacted_index`. None if the log was trimmed before this start.
+        # The term of the entry at `_compacted_index`, for Raft's consistency check. None if it is unknown, because the
+        # log was trimmed before this start.
         self._compacted_term: int | None = 0
         self._chunks: list[bytes] = []
         self._staged_sequences: list[list[int]] = []
@@ -192,7 +194,7 @@ class LogStorage:
         return limit_bytes(self._entries[low : end - self._compacted_index - 1], bytes_max)
 
     def terms_until(self, index: int) -> tuple[tuple[int, int], ...]:
-        """`SnapshotMetadata.terms` of a new snapshot at `index`."""
+        """The value of `SnapshotMetadata.terms`, the history of the log's terms, for a new snapshot at `index`."""
         newest = self.snapshot()
         later = self._entries[newest.index - self._compacted_index : index - self._compacted_index]
         return terms_after(newest, later)
@@ -210,13 +212,15 @@ class LogStorage:
     # --- writing -------------------------------------------------------------------------------------------------
 
     def stage(self, ready: Ready) -> Snapshot | None:
-        """Queue the contents of a Ready for the journal. Called on the event loop, in the order of the Readies.
+        """Queue the entries and state of a Ready (one batch of the Raft core's output) for the journal.
 
+        Called on the event loop, in the order of the Readies.
         Returns the received snapshot, if any. `write_snapshot` must write it before the next `commit`."""
         snapshot = self._received(ready.snapshot_chunks, ready.snapshot)
         self._newest_state = ready.hard_state or self._newest_state
         if ready.must_sync and self._newest_state != self._staged_state:
-            # An earlier Ready may have changed the commit index, without anything to write.
+            # Write the state even if this Ready does not change it: an earlier Ready may have changed only the commit
+            # index, which was not written then.
             self._stage_hard_state(self._newest_state)
         if snapshot is not None:
             metadata = snapshot.metadata

@@ -50,7 +50,7 @@ class Peers:
         return self._node_id in voters and len(voters) > 1 and reached > len(voters) // 2
 
     def successor(self, status: Status) -> int | None:
-        """The connected voter with the longest log. It is the next leader when this one stops."""
+        """Return the connected voter with the longest log, to which this leader hands over when it stops. Or None."""
         reached = {
             node_id: peer.match
             for node_id, peer in status.peers.items()

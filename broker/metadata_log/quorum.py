@@ -13,7 +13,7 @@ from millstream.wal import JournalLimits
 
 # Bytes of entries between two snapshots. The log that is replayed at startup is at most twice this size.
 SNAPSHOT_INTERVAL_BYTES = 4 << 20
-# The maximum number of uncommitted proposals. It is reached only if the disks or the network are too slow.
+# The maximum number of uncommitted metadata changes. It is reached only if the disks or the network are too slow.
 PROPOSALS_MAX = 10_000
 
 LIMITS = JournalLimits(

@@ -51,7 +51,8 @@ from millstream.wal import CorruptionError, Filesystem, StorageError
 logger = logging.getLogger(__name__)
 
 STOP_TIMEOUT_S = 1.0
-# Committed entries are applied to the image in groups of up to this size. A proposal completes only with its group.
+# Committed entries are applied to the image in groups of up to this size. The future of a proposal completes only when
+# the whole group of its entry is applied.
 APPLY_BATCH_BYTES_MAX = 64 << 10
 # Limit of one entry. Sending a larger one would delay heartbeats so much that the quorum elects another leader. Kafka
 # has the same limit.
@@ -59,7 +60,8 @@ ENTRY_BYTES_MAX = 8 << 20
 # A cluster's only voter refuses metadata changes if its disk has less free space than this.
 FREE_BYTES_MIN = 128 << 10
 # The term of an election is at least the number of seconds since 2024, so that controllers that run on old copies of
-# their disks do not use a term again. Kafka's protocol has 31 bits for it. The limit leaves some for a wrong clock.
+# their disks do not use a term again. Kafka's protocol has 31 bits for a term. TERM_OF_CLOCK_MAX caps the value from
+# the clock, so that terms remain for later elections even if a clock is far in the future.
 TERMS_BEGIN_MS = 1_704_067_200_000
 TERM_OF_CLOCK_MAX = (1 << 31) - (1 << 24)
 
@@ -97,7 +99,8 @@ class RaftQuorum:
         self._active_term = -1
         self._applied = AppliedLog(MetadataPublisher())
         self._pending = PendingProposals()
-        # Readies that wait to be applied, in log order. One task applies them all, in steps.
+        # Outputs of the Raft core whose committed entries wait to be applied, in log order. One task applies them in
+        # steps.
         self._to_apply: deque[tuple[Ready, Snapshot | None]] = deque()
         self._applying: asyncio.Future[None] | None = None
         self._ticker: asyncio.TimerHandle | None = None
@@ -168,7 +171,7 @@ class RaftQuorum:
             self._storage.close()
             raise
         if self._peers.is_only_voter():
-            # This node is the only voter. The whole log is applied when this returns.
+            # The only voter elects itself at once, and waits until it has applied the whole log.
             self._node.campaign()
             self._readies.schedule()
             await self._wait_until_leader()
@@ -284,8 +287,8 @@ class RaftQuorum:
     def _require_space(self) -> None:
         """Raise KafkaError if this node is the only voter, and its disk is nearly full.
 
-        A failed write would end the only controller, and with it all reads. If there are other voters, they take
-        over."""
+        A failed write would stop the only controller, and the node could serve no reads either. With other voters there
+        is no check, because they take over."""
         if len(self.configuration.voters) > 1:
             return
         try:

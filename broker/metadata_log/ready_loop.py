@@ -25,14 +25,14 @@ from millstream.broker.metadata_log.snapshot_file import Snapshot, snapshot_of
 from millstream.raft import Message, RaftNode, Ready
 from millstream.wal import StorageError
 
-# How many Readies may wait for the disk. Further changes collect in the Raft core.
+# How many Readies (batches of the Raft core's output) may wait for the disk. Further changes collect in the core.
 READIES_PENDING_MAX = 256
 
 _Staged = tuple[Ready, Snapshot | None]
 
 
 class ReadyLoop:
-    """Processes the Readies of the Raft core.
+    """Takes the output of the Raft core, one `Ready` at a time: stores it, sends its messages, and has it applied.
 
     `process_ready(ready, snapshot)` applies a Ready. `on_failure` is called once, with the error that ended it."""
 
@@ -81,7 +81,8 @@ class ReadyLoop:
         try:
             self._take_readies()
         except Exception as error:  # noqa: BLE001 - any error in our code must stop this node with a log line
-            # A StorageError during a write means that the write has failed. `_written` reports its more useful error.
+            # Ignore a StorageError while the worker is writing. It only means that this write has failed, and
+            # `_written` then reports the original error.
             if not (isinstance(error, StorageError) and self._writing is not None):
                 self._fail(error)
 

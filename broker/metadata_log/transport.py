@@ -22,13 +22,14 @@ from millstream.raft import Message, encode_message
 logger = logging.getLogger(__name__)
 
 VERSION = 0
-# The response has the cluster id from version 1 on.
+# The first version of RaftMessages whose response has the cluster id.
 VERSION_WITH_CLUSTER_ID = 1
 VERSION_WITH_INCARNATION = 3
 # How many messages are kept while a connection is being made. Enough for an election, not for replicating a log.
 MESSAGES_KEPT_MAX = 64
 LOST_GRACE_S = 0.2
-# The timeout of a probe. It is long, because a timeout closes the connection, and a slow node must keep it.
+# The timeout of an empty request that checks whether another node is alive. It is long, because a timeout closes the
+# connection, and a node that is only slow must keep it.
 PROBE_TIMEOUT_MS = 60_000.0
 
 
@@ -44,7 +45,7 @@ class Transport(Protocol):
     def is_connected(self, node_id: int) -> bool: ...
 
     def cluster_of(self, node_id: int) -> str | None:
-        """The cluster id of this node: "" if it has no cluster yet, None if it has not answered."""
+        """The cluster id of node `node_id`: "" if it has no cluster yet, None if it has not answered."""
         ...
 
     async def stop(self) -> None: ...
@@ -58,7 +59,7 @@ class ConnectionObserver(Protocol):
     def peer_lost(self, node_id: int) -> None: ...
 
     def peer_unreachable(self, node_id: int) -> None:
-        """Called when messages to this node were dropped."""
+        """Called when messages to node `node_id` could not be sent."""
         ...
 
 
@@ -108,7 +109,8 @@ class RaftTransport:
         for node_id, encoded in by_peer.items():
             peer = self._peers.get(node_id)
             if peer is None and self._address_of(node_id) is not None:
-                # A node that joins must answer the leader before the log shows it the members.
+                # Connect to a node that is not a known member: a joining node must answer the leader before it has the
+                # log that lists the members.
                 peer = self._peers[node_id] = self._open(node_id)
             if peer is not None:
                 peer.send(encoded)
@@ -122,7 +124,7 @@ class RaftTransport:
         return None if peer is None else peer.cluster_id
 
     def features_of(self, node_id: int) -> Mapping[str, FeatureRange] | None:
-        """The lowest and highest supported level by feature. None if the node is not connected."""
+        """The lowest and highest level of each feature that node `node_id` supports. None if it is not connected."""
         peer = self._peers.get(node_id)
         versions = None if peer is None else peer.connection.versions
         if versions is None:
@@ -130,9 +132,10 @@ class RaftTransport:
         return SUPPORTED_WITHOUT_FEATURES if versions.features is None else versions.features
 
     async def probe(self, node_id: int) -> bytes:
-        """Returns the incarnation id of the process that answers. It is zero if its version does not report it.
+        """Check that a node is alive, with an empty request. Returns the incarnation id of its process.
 
-        Returns b"" at once if the node is no member. Raises PeerUnreachable."""
+        The id is all zeros if the node's release does not report it. Returns b"" at once if the node is no member of
+        the quorum. Raises PeerUnreachable."""
         peer = self._peers.get(node_id)
         if peer is None:
             return b""
@@ -210,7 +213,7 @@ class _Peer:
     async def _connect(self) -> None:
         """Connect, learn the cluster id of the other node, and warn if it differs. Raises PeerUnreachable."""
         await self.connection.connect()
-        # Created after connecting, because this node may have learned its cluster id in the meantime.
+        # Build the request only after connecting, because this node may have learned its cluster id in the meantime.
         request = self._request([])
         answer = await self.connection.send(
             request, RaftMessagesResponse, version=VERSION_WITH_CLUSTER_ID, timeout_ms=PROBE_TIMEOUT_MS

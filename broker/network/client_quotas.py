@@ -31,7 +31,8 @@ from millstream.broker.security import (
 )
 from millstream.protocol.messages.produce import ProduceResponse
 
-# Clients choose their ids, so the number of meters has a limit. Above it, clients lose the record of their usage.
+# The most usage meters that are kept, because clients can invent any number of client ids. At the limit, meters are
+# dropped, and the recent usage of their clients is forgotten.
 METERS_MAX = 10_000
 # The longest throttle for request time and for new connections, as in Kafka.
 SHORT_THROTTLE_MS_MAX = 1000
@@ -41,7 +42,7 @@ _PERCENT_PER_NS = 100 / 1e9
 
 @dataclass(frozen=True, slots=True)
 class _Limit:
-    """The quota of a client, and what it used together with all clients that share it."""
+    """A quota that applies to a client: the allowed rate, and the meter of all clients that share this quota."""
 
     rate: float
     meter: RateMeter
@@ -69,7 +70,7 @@ class ClientQuotas:
         `working_ns` is a monotonic clock that advances while handlers run."""
         # Whether any user or client id has a quota.
         self.are_set = False
-        # Whether any of them has a `request_percentage`.
+        # Whether any user or client id has a `request_percentage` quota, so that handlers must be timed.
         self.limit_time = False
         self.working_ns = working_ns
         self._clock = clock
@@ -77,7 +78,8 @@ class ClientQuotas:
         self._node_users = node_users
         self._node_listener = node_listener
         self._quotas: Quotas = {}
-        # The quota of a client by key, principal and client id. Dropped when quotas change; the meters stay.
+        # A cache of each client's quota, by kind of quota, principal and client id. It is cleared when quotas change,
+        # while the measured usage in `_meters` is kept.
         self._limits: dict[tuple[QuotaKey, str, str], _Limit | None] = {}
         self._meters: dict[tuple[QuotaKey, Payer], RateMeter] = {}
         self._buckets: dict[Payer, TokenBucket] = {}
@@ -108,12 +110,16 @@ class ClientQuotas:
     # --- fetches -----------------------------------------------------------------------------------------------
 
     def fetch_bytes_max(self, session: Session, bytes_max: int) -> int:
-        """The limit for one response. A larger one would exceed the quota even after a long pause."""
+        """Return `bytes_max`, lowered to the bytes that the client's fetch quota allows in one window.
+
+        A larger response would exceed the quota even after a long pause."""
         limit = None if self._is_exempt(session) else self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
         return bytes_max if limit is None else min(bytes_max, int(limit.rate * WINDOW_S))
 
     def fetch_throttle_ms(self, session: Session, response_bytes: int) -> int:
-        """Count the records of a fetch. If the result is not 0, they are not counted and must not be sent."""
+        """Count the bytes of a fetch response for the client's quota, and return the throttle time.
+
+        If it is not 0, the bytes are not counted, and the caller must not send the records."""
         if self._is_exempt(session):
             return 0
         limit = self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
@@ -169,7 +175,9 @@ class ClientQuotas:
     # --- new connections ---------------------------------------------------------------------------------------
 
     def refusal_delay_ms(self, ip: str) -> int:
-        """Count a new connection. If the result is not 0, it must be closed after this time, and is not counted."""
+        """Count a new connection for the connection rate quota of `ip`. Returns 0 if the quota allows it.
+
+        Otherwise the connection is not counted, and the caller must close it after the returned time."""
         rate = find_ip_quota(self._quotas, ip)
         if rate is None:
             return 0
@@ -230,7 +238,9 @@ class ClientQuotas:
         return bucket
 
     def _is_exempt(self, session: Session) -> bool:
-        """Whether the request is from a node. Clients can claim that, so the listener and the authorizer must agree."""
+        """Whether the request comes from a node of the cluster, to which no quota applies.
+
+        A client can send a node's software name, too. So the listener and the sender's permissions are also checked."""
         if session.is_internal:
             return True
         software = session.client_software_name, session.client_software_version

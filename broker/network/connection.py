@@ -38,15 +38,16 @@ logger = logging.getLogger(__name__)
 
 _unpack_size = struct.Struct(">i").unpack_from
 
-# Unanswered requests of one connection. librdkafka sends any number of them by default.
+# A connection stops reading at this many unanswered requests. By default, librdkafka sends any number of them.
 REQUESTS_IN_FLIGHT_MAX = 1000
-# Received requests that cannot start before earlier ones are answered. Together they may have `frame_bytes_max` bytes.
+# A connection stops reading when this many received requests wait for earlier ones to be answered, or when the waiting
+# requests have `frame_bytes_max` bytes together.
 FRAMES_WAITING_MAX = 64
-# Responses that the client has not read yet.
+# A connection stops reading requests while the client has not read this many bytes of responses.
 UNREAD_BYTES_MAX = 4 * 1024 * 1024
 
 _PRODUCE = b"\0\0"
-# A client id as it is encoded in a request header: its size, then UTF-8. This is null.
+# The encoding of a null client id in a request header: the size -1. Other ids are their size, then UTF-8.
 _NULL_CLIENT_ID = b"\xff\xff"
 
 
@@ -91,7 +92,8 @@ class Connection(asyncio.Protocol):
         self.is_active = True
         self._last_active_ms = 0
         self._transport: asyncio.Transport | None = None
-        # After `close`: the transport, until the client has read the last responses.
+        # The transport after `close`. It is kept until the client has read the last responses, so that `abort` can end
+        # it.
         self._closing: asyncio.Transport | None = None
         self._partial = PartialFrame()
         # Frames that cannot start yet: (received data, start and end of the frame in it).
@@ -253,7 +255,8 @@ class Connection(asyncio.Protocol):
 
     def _read_by(self, protocol: asyncio.BaseProtocol) -> None:
         if self._transport is not None:
-            # uvloop checks the type of its protocol only when it starts to read.
+            # Pause reading around the change, because uvloop checks whether its protocol is a `BufferedProtocol` only
+            # when it starts to read.
             self._transport.pause_reading()
             self._transport.set_protocol(protocol)
             if not self._reading_paused:
@@ -271,7 +274,8 @@ class Connection(asyncio.Protocol):
                 deferred.next_request_arrived()
 
     def _may_start(self, data: bytes | bytearray, start: int) -> bool:
-        # A small request may have a response of many megabytes, so no further request starts.
+        # Start no request while the client does not read its responses: even a small request may add a response of many
+        # megabytes. A muted or postponed connection starts none either.
         if not self._client_reads or self._unmuting is not None or self._is_postponed:
             return False
         if not self._in_flight:
@@ -281,7 +285,9 @@ class Connection(asyncio.Protocol):
         return data.startswith(self.dispatcher.pipelined_keys, start)
 
     def postpone(self, data: bytes | bytearray, start: int, end: int) -> None:
-        """The dispatcher has no time for this request. Keep it and all that follow until `start_postponed`."""
+        """Queue a request for which this event-loop iteration has no time left.
+
+        Neither it nor any later request of this connection starts before `start_postponed`."""
         self._is_postponed = True
         self._waiting.appendleft((data, start, end))
         self._waiting_bytes += end - start
@@ -411,7 +417,7 @@ class Connection(asyncio.Protocol):
             self.close()
 
     def _send_part(self, pieces: Sequence[Piece]) -> None:
-        """Send the first part. `_go_on` sends the next one, after other clients were served."""
+        """Send as much of `pieces` as fits into one step. `_go_on` sends the rest, after other clients were served."""
         transport = self._transport
         if transport is None:
             return
@@ -430,7 +436,7 @@ class Connection(asyncio.Protocol):
             asyncio.get_running_loop().call_soon(self._go_on)
 
     def _close_unreadable(self, error: StorageError) -> None:
-        # The client may already have received the size of the response and a part of it.
+        # Close instead of sending an error: the client may already have the size of the response and a part of it.
         logger.error(
             "closing the connection of %s: records for its fetch response cannot be read: %s",
             self.session.client_host,
@@ -469,7 +475,7 @@ class Connection(asyncio.Protocol):
     def drain(self) -> None:
         """Close the connection as soon as no request is unanswered.
 
-        Until then it also serves new requests: if it ignored them, their client would wait before it retries them."""
+        Until then it also serves new requests. If it ignored them, the client would wait before it retries them."""
         self._draining = True
         if self._unmuting is not None:
             self._unmuting.cancel()

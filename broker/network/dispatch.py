@@ -35,7 +35,7 @@ T = TypeVar("T")
 logger = logging.getLogger(__name__)
 
 
-# API key and version as one number, and the correlation id. Every frame has them.
+# Reads the start of a request header: API key and version as one number, and the correlation id.
 _unpack_header_start = struct.Struct(">ii").unpack_from
 _PRODUCE = ApiKey.PRODUCE.to_bytes(2)
 
@@ -45,7 +45,8 @@ class _FastRoute:
     begin: BeginFast
     api: Api
     version: int
-    # Set at the first request, because compiling the codecs of all versions would delay the start.
+    # The handler and codecs of this version. Set at the first request, because compiling the codecs of all versions
+    # would delay the start.
     route: Route | None = None
 
 
@@ -109,7 +110,8 @@ class Dispatcher:
             return
         key_and_version, correlation_id = _unpack_header_start(data, start)
         fast = self._fast_routes.get(key_and_version)
-        # A large frame is a bytearray. The fast path would not make it faster.
+        # Try the fast path first, except for a large frame, which arrives as a bytearray and would gain nothing from
+        # it.
         if (
             fast is None
             or type(data) is not bytes
@@ -260,7 +262,7 @@ class Dispatcher:
             self._fast_routes[api.key << 16 | version] = _FastRoute(begin, api, version)
 
     def stop_fast_paths(self) -> None:
-        """From now on, `handle` serves all requests."""
+        """Turn off the fast paths, so that all later requests go through their API's general `handle` function."""
         self._has_fast_paths = False
         self._fast_routes.clear()
 
@@ -309,7 +311,9 @@ class Dispatcher:
 
 
 def _read_client_id(connection: Connection, data: bytes, start: int, end: int) -> int:
-    """Store the client id of a request for the next ones. Returns the position after it, or `end` if it is invalid."""
+    """Store a request's client id in the connection, so that the fast path recognises it in later requests.
+
+    Returns the position after the client id, or `end` if the header is invalid."""
     try:
         header, _ = decode_request_header(memoryview(data)[start:end])
     except ProtocolError:

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from typing import Protocol
 
-# The default limit: more than a disk commits in a second, and less than the memory of a small node.
+# The default limit for the bytes of all requests in memory. It is more than a disk commits in a second, and less than
+# the memory of a small node.
 REQUEST_BYTES_MAX = 512 * 1024 * 1024
 
 
@@ -43,7 +44,10 @@ class RequestBytes:
         self.held_bytes = 0
 
     def accept_frames_of(self, frame_bytes_max: int) -> None:
-        """Raise the limit if a single request of this size could exceed the share for stalled requests."""
+        """Raise the limit to at least four times the largest request.
+
+        Connections are closed if partial requests hold more than a quarter of it, and one request alone must not cause
+        that."""
         self._bytes_max = max(self._bytes_max, 4 * frame_bytes_max)
 
     def has_capacity(self, size_bytes: int) -> bool:
@@ -73,7 +77,8 @@ class RequestBytes:
     def _drop_stalled(self) -> None:
         """Close connections until stalled requests hold at most a quarter of the limit, the largest first.
 
-        Among equals, the earliest connection is kept. Large requests of many clients then succeed one after another."""
+        Of connections that hold equally much, the oldest is kept. So large requests of many clients succeed one after
+        another."""
         stalled = [
             (connection.stalled_bytes, number, connection) for number, connection in enumerate(self._connections)
         ]

@@ -13,10 +13,11 @@ from typing import Protocol
 
 # The smallest request is a header without a client id: API key, version, correlation id.
 FRAME_BYTES_MIN = 8
-# For smaller frames, changing the transport's protocol twice costs more than the copies.
+# A frame of at least this size is received directly into one buffer, which saves copying its pieces. That needs
+# `LargeFrame` to replace the connection as the transport's protocol and back, which is too slow for smaller frames.
 LARGE_FRAME_BYTES_MIN = 512 * 1024
-# The buffer is at most this many times as large as the data received so far. A client that only announces a large frame
-# does not make the broker allocate memory for it.
+# The buffer for a whole large frame is allocated only when 1 / BUFFER_GROWTH_MAX of the frame has arrived. So a client
+# that only announces a large frame does not make the broker allocate memory for it.
 BUFFER_GROWTH_MAX = 8
 
 # Allocates a bytearray without filling it with zeros. Its bytes are only read after the whole frame has arrived.
@@ -40,14 +41,15 @@ class FrameReceiver(Protocol):
 
 
 class PartialFrame:
-    """The beginning of the next frame of a connection, with its size field."""
+    """Collects the pieces of a frame that has not arrived completely, beginning with its size field."""
 
     __slots__ = ("_pieces", "_wanted_bytes", "held_bytes")
 
     def __init__(self) -> None:
         self._pieces: list[bytes] = []
         self._wanted_bytes = 4
-        # What counts towards the memory limit, until `release`. A large frame counts with its full size.
+        # The bytes that count towards the node's memory limit for requests, until `release`. A frame that has a buffer
+        # of its own counts with its full size.
         self.held_bytes = 0
 
     def begin(self, data: bytes) -> None:
@@ -70,7 +72,9 @@ class PartialFrame:
         return held_bytes
 
     def bytes_for_own_buffer(self) -> int:
-        """How many more bytes a buffer for the whole frame would hold. 0 if the frame should not get one yet."""
+        """The additional memory that a buffer for the whole frame would need.
+
+        0 if the frame is too small for such a buffer, or if too little of it has arrived."""
         is_large = LARGE_FRAME_BYTES_MIN <= self._wanted_bytes <= self.held_bytes * BUFFER_GROWTH_MAX
         return self._wanted_bytes - self.held_bytes if is_large else 0
 
@@ -96,7 +100,8 @@ class LargeFrame(asyncio.BufferedProtocol):
         self._connection.is_active = True
         self._missing = self._missing[nbytes:]
         if not self._missing:
-            # The transport may keep a reference to this object. It must not keep the frame in memory.
+            # Drop this object's references to the frame. The transport may keep the object, and with it the frame, in
+            # memory.
             frame, self.buffer, self._missing = self.buffer, bytearray(), memoryview(b"")
             self._connection.large_frame_received(frame)
 
@@ -118,8 +123,8 @@ def describe_invalid_size(size: int, frame_bytes_max: int) -> str:
 
 
 def describe_tls_hello(size: int) -> str:
-    """Why the first four bytes of a client are not a valid size, if they begin a TLS handshake. Otherwise ""."""
-    # Record type 22, protocol version 3.x.
+    """Return an error message if the invalid frame size `size` is really the start of a TLS handshake, or else ""."""
+    # A TLS handshake begins with record type 22 (0x16) and protocol version 3.x.
     if size >> 16 != 0x1603:
         return ""
     return "the client uses TLS, but this listener does not: set security.protocol in the client, or use another port"

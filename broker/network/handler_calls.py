@@ -32,7 +32,7 @@ class HandlerCalls:
         self._loop = loop
         self._slices = slices
         self._logger = logger
-        # asyncio keeps only weak references to tasks.
+        # References to the running tasks, because asyncio keeps only weak ones.
         self._tasks: set[asyncio.Task[None]] = set()
 
     def handle(self, pending: PendingResponse, route: Route, context: RequestContext, request: object) -> None:
@@ -84,7 +84,7 @@ class HandlerCalls:
     def _answer_deferred(
         self, pending: PendingResponse, route: Route, context: RequestContext, response: object
     ) -> None:
-        """Send the response of a request that a coroutine began to serve. Such a response may be long."""
+        """Send the result of a `Deferred` that an async handler returned. It is encoded in slices: it may be long."""
         if response is None or isinstance(response, CloseConnection):
             pending.respond(response)
         else:

@@ -26,8 +26,8 @@ HEAD_TIMEOUT_S = 10.0
 BODY_TIMEOUT_S = 60.0
 # Time limit for the client to read each part of a response.
 SEND_TIMEOUT_S = 30.0
-# How long to read and discard the rest of a refused request. If it were not read, the system would reset the
-# connection, and the client could lose the response.
+# How long to read and discard the rest of a refused request. With unread data, closing would reset the connection, and
+# the client could lose the error response.
 DISCARD_TIMEOUT_S = 5.0
 NOT_ASCII = re.compile(rb"[\x80-\xff]")
 
@@ -90,7 +90,7 @@ class HttpConnection:
 
     def _feed(self, received: bytes) -> None:
         if not self._has_request_line:
-            # curl sends addresses as they are typed, and h11 accepts only ASCII there.
+            # Percent-encode non-ASCII bytes in the request line: curl sends URLs as typed, but h11 accepts only ASCII.
             line, end, rest = received.partition(b"\n")
             received = NOT_ASCII.sub(lambda found: b"%%%02X" % ord(found[0]), line) + end + rest
             self._has_request_line = bool(end)

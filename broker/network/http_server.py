@@ -1,6 +1,6 @@
 """Listens for HTTP clients, such as browsers, monitoring systems and serializers. Imported only by nodes that use it.
 
-`http_connection.py` has the conversation with one client.
+`http_connection.py` reads the requests and writes the responses of one connection.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class HttpServer:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         if not self._make_way(writer):
             return
-        # Imported for the first client: every node in a test has a port that hardly any test uses.
+        # Imported only when the first client connects: in tests, every node has an HTTP port, but few are ever used.
         from millstream.broker.network.http_connection import HttpConnection
 
         self._connections.add(writer)
@@ -90,11 +90,10 @@ class HttpServer:
             writer.transport.abort()
 
     def _make_way(self, writer: asyncio.StreamWriter) -> bool:
-        """Returns whether the new connection `writer` can be served. At the limit, it closes another one, or else
-        `writer`.
+        """Make space for the new connection `writer` if the server is at its limit. Returns whether it can be served.
 
-        It closes the one that has waited longest for a request, so that silent clients cannot lock out health
-        checks."""
+        Closes the connection that has waited longest for a request, so that silent clients cannot lock out health
+        checks. If none is waiting, it closes `writer`."""
         if len(self._connections) < self._connections_max:
             return True
         oldest = next(iter(self._waiting), writer)
@@ -131,8 +130,8 @@ class HttpServer:
 
 
 def cannot_listen(error: OSError, what: str, host: str, port: int, settings: str) -> OSError:
-    """The error with an explanation for the user. `settings` are those that choose the address."""
-    # asyncio's text repeats the address.
+    """Build the error for an HTTP server that cannot listen. `settings` names the settings that the user can change."""
+    # Use a text of our own for a port in use, because asyncio's message would repeat the address.
     reason = "another process uses this port" if error.errno == errno.EADDRINUSE else error.strerror
     return OSError(
         error.errno, f"{what} cannot listen on {host_and_port(host, port)}: {reason}; choose another {settings}"

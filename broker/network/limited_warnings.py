@@ -11,7 +11,7 @@ PERIOD_MS = 60_000
 
 
 class LimitedWarnings:
-    """Writes up to `LINES_MAX` lines in `PERIOD_MS`. The next period starts with the number of omitted lines."""
+    """Logs at most `LINES_MAX` warnings in each `PERIOD_MS`. The next period first logs how many were omitted."""
 
     def __init__(self, logger: logging.Logger, clock: Clock) -> None:
         self._logger = logger

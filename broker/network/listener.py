@@ -190,7 +190,7 @@ class Listener:
     def admit(self, connection: Connection) -> bool:
         """Whether the new connection is within the limits. If not, the caller closes it without an answer, as Kafka."""
         if self._is_stopping:
-            return False  # it was accepted just before `stop`, which has already drained the others
+            return False  # the connection was accepted just before `stop`, which would not drain it
         if connection in self._connections:
             return True  # with TLS, connections are admitted before the handshake
         host = connection.session.client_host

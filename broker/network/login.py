@@ -52,7 +52,8 @@ logger = logging.getLogger(__name__)
 LOGIN_TIMEOUT_S = 30.0
 # The most requests in one login. No mechanism needs this many.
 REQUESTS_MAX = 20
-# Partially received requests of all clients that have not logged in to a listener.
+# The limit for the bytes of partially received requests, of all clients of a listener that have not logged in. Above
+# it, the oldest of these connections are closed.
 UNFINISHED_BYTES_MAX = 64 * 1024 * 1024
 
 HANDSHAKE_VERSIONS, AUTHENTICATE_VERSIONS = (0, 1), (0, 2)
@@ -125,7 +126,7 @@ class Login(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self._connection.connection_made(transport)
-        if not transport.is_closing():  # otherwise the listener has refused it
+        if not transport.is_closing():  # a closing transport means that the listener has refused the connection
             self._logins.unfinished[self] = None
         self._timer = self._loop.call_later(LOGIN_TIMEOUT_S, self._close, f"no login within {LOGIN_TIMEOUT_S:.0f} s")
 

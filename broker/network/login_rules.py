@@ -45,7 +45,7 @@ class LoginRules:
 
 
 def identify(session: Session, exchange: ServerExchange) -> None:
-    """Name the user of a connection after a complete login."""
+    """Store the logged-in user in the connection's session, after a complete SASL exchange."""
     session.principal = f"User:{exchange.user}"
     session.uses_token = exchange.uses_token
     session.revocable_login = exchange if isinstance(exchange, ScramServer) else None

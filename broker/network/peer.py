@@ -44,8 +44,8 @@ TLS_CONNECT_TIMEOUT_S = 10.0
 API_VERSIONS_TIMEOUT_S = 10.0
 # A node that closes the connection on this many ApiVersions requests is taken for a version that does not support them.
 API_VERSIONS_ATTEMPTS = 2
-# A login is renewed after this share of its time. Much time remains, because the other node answers earlier requests
-# first.
+# A login that expires is renewed after this fraction of its lifetime. That leaves much time, because the other node
+# answers earlier requests before the new login.
 LOGIN_RENEWAL = 0.5
 # The shortest time before a login is renewed. Nodes refuse a second login within one second, and their clocks differ.
 LOGIN_RENEWAL_S_MIN = 1.1
@@ -170,7 +170,7 @@ class PeerConnection:
     def _connect_ended(self, task: asyncio.Task[PeerLink]) -> None:
         self._connecting = None
         if not task.cancelled():
-            task.exception()  # marks it as retrieved; callers of `_connected` receive it
+            task.exception()  # marks an error as retrieved, so asyncio does not log it; `_connected` raises it
 
     async def _connect(self) -> PeerLink:
         wait_s = self._not_before_s - self._loop.time()
@@ -236,12 +236,12 @@ class PeerConnection:
             raise self._refused(link, f"the login to {host_and_port(*address)} failed: {reason}") from None
 
     async def _renew_login(self, link: PeerLink, address: Address, session_ms: int) -> None:
-        """Log in again in time, until the connection ends."""
+        """Repeat the SASL login on the open connection before each expiry, until the connection ends."""
         while session_ms:
             await asyncio.sleep(max(session_ms / 1000 * LOGIN_RENEWAL, LOGIN_RENEWAL_S_MIN))
             new_login = self._security().new_login
             if new_login is None:
-                return  # The settings have changed. The next connection reports the problem.
+                return  # The settings no longer have a login. The next attempt to connect reports any problem.
             try:
                 # The new login has no time limit, because it waits behind earlier requests. Each of those has a limit.
                 session_ms = await link.log_in(new_login(address[0]))

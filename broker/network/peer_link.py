@@ -31,12 +31,12 @@ from millstream.protocol.messages.sasl import SaslAuthenticateResponse
 
 logger = logging.getLogger(__name__)
 
-# The first version that contains features whose lowest level is 0.
+# The version of ApiVersions that nodes send: the first whose response includes features with a lowest level of 0.
 API_VERSIONS_VERSION = 4
 
 Range = tuple[int, int]
 
-# The versions of nodes that do not support ApiVersions.
+# The API versions that are assumed for a node that does not answer ApiVersions, as the first releases did not.
 _FIRST_RELEASES: Mapping[int, Range] = {
     PrivateApiKey.RAFT_MESSAGES: (0, 0),
     PrivateApiKey.JOIN_QUORUM: (0, 0),
@@ -49,7 +49,8 @@ _FIRST_RELEASES: Mapping[int, Range] = {
 
 FRAME_BYTES_MAX = 256 * 1024 * 1024
 IN_FLIGHT_MAX = 10_000
-# Data that the other node has not read yet. Above this, requests fail and one-way messages are dropped.
+# The limit for sent bytes that the other node has not read yet. Above it, requests fail and one-way messages are
+# dropped.
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
 
 

@@ -42,7 +42,7 @@ class ResponseConnection(Protocol):
 
 
 class PendingResponse:
-    """A connection has one for each request, in order. It sends the response when all earlier ones are complete.
+    """The response to one request of a connection. The connection sends it when all earlier responses are complete.
 
     `frame` is the encoded response:
     - None until the response is complete,
@@ -146,7 +146,9 @@ class PendingResponse:
 
 
 def _in_pieces(out: bytearray, detached: list[Detached]) -> list[bytes | memoryview]:
-    """The encoded message with the records inserted at their positions."""
+    """Split the encoded message `out` into pieces, and insert each of the `detached` records at its position.
+
+    The records are not copied. Also sets the size field, to include them."""
     _SIZE.pack_into(out, 0, len(out) + sum([len(records) for _, records in detached]) - 4)
     written = memoryview(out)
     pieces: list[bytes | memoryview] = []

@@ -95,7 +95,8 @@ class Reauthentication:
                 error_message=error.message_for_client(self._mechanism),
             )
         if exchange.is_complete:
-            # The client may have a newer delegation token, for example.
+            # Update the session, because the new login may differ from the first, for example by a newer delegation
+            # token.
             identify(self._connection.session, exchange)
             self._renew(exchange)
             response.session_lifetime_ms = self._session_ms

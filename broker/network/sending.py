@@ -52,7 +52,7 @@ DIRECT_BYTES_MAX = 2 * 1024 * 1024
 BUFFERED_BYTES_MAX = 64 * 1024
 
 _IN_MEMORY = (bytes, bytearray, memoryview)
-# Linux only: delays sending until more data fills the packet.
+# The flag MSG_MORE, which delays sending until more data fills the packet. It is 0 on systems other than Linux.
 _MORE_FOLLOWS: int = getattr(socket, "MSG_MORE", 0)
 
 
@@ -102,7 +102,7 @@ def _send_from_files(transport: asyncio.Transport, pieces: Sequence[Piece]) -> S
 
 
 def _socket_to_pass_by(transport: asyncio.Transport) -> int | None:
-    """The descriptor of the transport's socket. None if the transport has unsent data."""
+    """The descriptor of the transport's socket, for writing to it directly. None if the transport has unsent data."""
     if transport.is_closing() or transport.get_write_buffer_size():
         return None
     connected = transport.get_extra_info("socket")
@@ -135,7 +135,7 @@ def _send_directly(descriptor: int, pieces: Sequence[Piece]) -> tuple[Sequence[P
 
 
 def _send_through_memory(transport: asyncio.Transport, pieces: Sequence[Piece], size_bytes_max: int) -> Sequence[Piece]:
-    """Pass the first bytes to the transport. Returns the rest."""
+    """Write up to `size_bytes_max` bytes of `pieces` to the transport, reading files into memory. Returns the rest."""
     ready: list[bytes | bytearray | memoryview] = []
     free_bytes = size_bytes_max
     rest: Sequence[Piece] = ()
@@ -151,6 +151,6 @@ def _send_through_memory(transport: asyncio.Transport, pieces: Sequence[Piece], 
 
 
 def _rest(pieces: Sequence[Piece], index: int, count: int) -> Sequence[Piece]:
-    """What follows after `count` bytes of the piece at `index`."""
+    """The pieces that remain to be sent, after `count` bytes of the piece at `index` were sent."""
     piece = pieces[index]
     return [memoryview(piece)[count:] if isinstance(piece, _IN_MEMORY) else piece.without(count), *pieces[index + 1 :]]

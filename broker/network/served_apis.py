@@ -1,4 +1,4 @@
-"""What the dispatcher knows of an API: its versions, its handler and codecs, and its responses to errors."""
+"""The description of a served API for the dispatcher: its versions, handler, codecs and error responses."""
 
 from __future__ import annotations
 

@@ -30,7 +30,7 @@ _DISCARDED_BYTES = 64 * 1024
 # After an error such as too many open files, accepting pauses.
 ACCEPT_PAUSE_S = 0.5
 _NO_DESCRIPTORS = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
-# What OpenSSL reports if the first bytes are not a TLS handshake.
+# The reasons in OpenSSL's errors that mean that the client's first bytes are not a TLS handshake.
 _NOT_TLS = frozenset(
     ["HTTP_REQUEST", "WRONG_VERSION_NUMBER", "UNKNOWN_PROTOCOL", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG"]
 )
@@ -132,7 +132,8 @@ class TlsAcceptor:
         rules = self.rules
         handshake = _Handshake(rules.context)
         try:
-            # The event loop closes its own copy as soon as the handshake fails.
+            # Keep a duplicate of the socket for sending the TLS alert: the event loop closes `client` if the handshake
+            # fails.
             with client.dup() as copy:
                 try:
                     await self._loop.connect_accepted_socket(
@@ -153,7 +154,7 @@ class TlsAcceptor:
             handshake.end()
 
     async def _send_alert(self, client: socket.socket, alert: bytes) -> None:
-        """Tell the client why the handshake failed. Without it, clients try again as if the broker were restarting."""
+        """Send the TLS alert that says why the handshake failed. Without it, clients retry as after a restart."""
         with suppress(OSError, TimeoutError):
             async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
                 await self._loop.sock_sendall(client, alert)
@@ -204,7 +205,9 @@ class _Handshake:
 
 
 class _Identification(asyncio.Protocol):
-    """Names the user when the handshake is complete. Then `protocol` receives the data."""
+    """A temporary protocol that sets the session's user from the client's certificate after the TLS handshake.
+
+    It then hands the transport over to `protocol`."""
 
     def __init__(
         self,

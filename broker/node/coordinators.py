@@ -60,7 +60,7 @@ class Coordinators:
             fresh_id=lambda: str(uuid.UUID(bytes=core.new_uuid())),
         )
         self.transaction_channel = BrokerChannel(metadata.connection_to)
-        # What `close_channels` closes, in the order of this list.
+        # The objects that have connections to other nodes. `close_channels` closes them in the order of this list.
         self._channels: list[BrokerChannel | ShareStateClient | SharePartitionManager | Reminders] = [
             self.transaction_channel
         ]
@@ -165,13 +165,13 @@ class Coordinators:
         return reminders
 
     def _configs_of_group(self, group_id: str) -> Mapping[str, str]:
-        """The settings that a group has changed."""
+        """The group settings that were set for this group in the metadata, without the defaults."""
         return self._core.publisher.image.resource_configs(RESOURCE_GROUP, group_id)
 
     def _configs_of_share_group(self, group_id: str) -> Mapping[str, str]:
-        """The settings of a share group, without its dead letter queue while share.version is too low.
+        """The settings of a share group. Its dead letter queue is left out while share.version is too low for it.
 
-        Former versions cannot read the states of records that wait for a dead letter."""
+        Nodes of older releases cannot read the state of a record that waits to be written to a dead letter queue."""
         from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 
         configs = self._configs_of_group(group_id)
@@ -190,9 +190,10 @@ class Coordinators:
             raise error
 
     def share_partitions_in_use(self) -> SharePartitionManager | None:
-        """The manager of share partitions, without creating it.
+        """The manager of share partitions if it exists already, or else None.
 
-        None until a share group reads from this node, or a share coordinator names one."""
+        It is created on demand: for example when a share group first reads from this node, or when a share coordinator
+        reminds this node of a share partition."""
         return self.__dict__.get("_share_partitions")
 
     def findings(self) -> list[Finding]:

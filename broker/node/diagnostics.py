@@ -33,7 +33,7 @@ def describe_node(
     quorum: RaftQuorum,
     journal: Journal,
 ) -> str:
-    """One line for each subject, with indented details."""
+    """Return the text of the diagnostic dump: lines about listeners, partitions and so on, with indented details."""
     lines = [
         *_describe_connections(listeners),
         *_describe_partitions(partitions),
@@ -114,7 +114,7 @@ def _counts(states: Iterable[str]) -> str:
 
 
 def _limited(entries: Iterable[str]) -> Iterator[str]:
-    """The first entries, indented, and how many more there are."""
+    """Yield the first ENTRIES_MAX entries as indented lines, and then a line that counts the omitted ones."""
     more = 0
     for number, entry in enumerate(entries):
         if number < ENTRIES_MAX:
@@ -126,8 +126,9 @@ def _limited(entries: Iterable[str]) -> Iterator[str]:
 
 
 def warn_of_single_replicas(image: MetadataImage) -> None:
-    """Log topics that have one replica in a cluster of several machines. Often they were created before the others
-    joined."""
+    """Warn of topics that have only one replica although the cluster has several machines.
+
+    Often such a topic was created before the other machines joined."""
     if len(image.machines_of(image.brokers)) == 1:
         return
     names = [

@@ -32,7 +32,7 @@ from millstream.wal import Filesystem, Journal, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
 
-# Recovery replays this much in about a second.
+# A checkpoint is made when the journal has grown by this size. Recovery replays that much in about a second.
 JOURNAL_BYTES_PER_CHECKPOINT = 128 * 1024 * 1024
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
@@ -45,7 +45,7 @@ DESCRIPTORS_CHECK_S = 1.0
 # How often deleted files are removed. A topic can have a shorter delay than the broker.
 REMOVAL_CHECK_S = 1.0
 LATE_TRANSACTIONS_CHECK_S = 300.0
-# Lower limit, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
+# The shortest pause between compaction runs, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
 COMPACTION_PERIOD_S_MIN = 0.1
 # Logs checked for retention before the event loop serves requests again.
 LOGS_PER_STEP = 50
@@ -91,11 +91,13 @@ class Housekeeping:
         self._journal_bytes_kept = 0
         self._checkpoint_failure = ""
         self._retry_not_before_ms = 0
-        # Checkpoints must not overlap: if both failed, the next one would repeat the work of only one of them.
+        # Checkpoints must not overlap: if two overlapping ones failed, the next checkpoint would repeat the syncs of
+        # only one of them.
         self._checkpoint_lock = asyncio.Lock()
         # The log cleaner runs one compaction at a time.
         self._compaction_lock = asyncio.Lock()
-        # The log that is being compacted, and its partition if a retention check waits for that.
+        # The log that is being compacted. If retention skipped that log meanwhile, `_postponed_retention` is its
+        # partition, and retention is applied after the compaction.
         self._compacting: PartitionLog | None = None
         self._postponed_retention: Partition | None = None
 
@@ -118,9 +120,11 @@ class Housekeeping:
         self._checkpoint_due_ms = self._clock.monotonic_ms() + interval_ms
 
     async def _maintain_journal(self) -> None:
-        """Make a checkpoint if it is due, then prepare segments. Only one thread may trim or prepare the journal."""
+        """Make a checkpoint if it is due, then prepare a spare, zero-filled segment file for the journal.
+
+        One task does both, because only one thread may trim the journal or prepare its files."""
         with self._changing_files() as is_allowed:
-            # A checkpoint would force the backup to start over.
+            # Skip the checkpoint while a backup runs, which would have to start over, unless the journal is too large.
             if is_allowed or self._grown_bytes > JOURNAL_BYTES_DURING_BACKUP_MAX:
                 await self._checkpoint_if_due()
         try:
@@ -131,7 +135,9 @@ class Housekeeping:
 
     @property
     def _grown_bytes(self) -> int:
-        """How much the journal has grown since the last checkpoint. Its size includes large appends to segments."""
+        """The bytes by which the journal has grown since the last checkpoint.
+
+        They include large appends whose records are only in the segments, and to which the journal just refers."""
         return self._journal.size_bytes - self._journal_bytes_kept
 
     async def _checkpoint_if_due(self) -> None:
@@ -177,7 +183,7 @@ class Housekeeping:
         self._journal_bytes_kept = self._journal.size_bytes
 
     async def _sync_now(self, logs: list[PartitionLog]) -> None:
-        """Make a checkpoint of only these logs. The next one of all logs may be a minute away."""
+        """Make a checkpoint of only these logs now, because the next checkpoint of all logs may be a minute away."""
         with self._changing_files() as is_allowed:
             if not logs or not is_allowed or self._checkpoint_failure:
                 return
@@ -188,7 +194,7 @@ class Housekeeping:
                 self._checkpoint_failed(error)
 
     async def _sync(self, steps: Steps[Checkpoint]) -> Checkpoint:
-        """Run a checkpoint. Only one at a time: the caller holds the lock."""
+        """Collect the files of a checkpoint with `steps`, and sync them. The caller holds `_checkpoint_lock`."""
         checkpoint = await self._slices.run(steps)
         # The recovery points must not be ahead of the synced journal. After a crash and a truncation, the replay could
         # otherwise mistake old records for new ones at the same offsets.
@@ -320,7 +326,8 @@ class Housekeeping:
     async def prepare_replacement(self, log: PartitionLog) -> None:
         if log is self._compacting:
             async with self._compaction_lock:
-                # Only wait for the running compaction. `repairing` keeps the next one from beginning.
+                # The lock is taken only to wait for the running compaction. No further compaction of this log begins,
+                # because the caller is inside `repairing`.
                 pass
         async with self._checkpoint_lock:
             if log.is_dirty:
@@ -340,8 +347,9 @@ class Housekeeping:
         self._partitions.reopen_offline()
 
     async def _replay_journal(self) -> None:
-        """Replay the journal onto the logs that were loaded again. It still has all their entries, because offline
-        partitions prevent trimming."""
+        """Replay the journal onto the logs that were offline and have now been opened.
+
+        The journal still has all their entries, because it is not trimmed while a partition is offline."""
         failure: StorageError | None = None
         try:
             for count, entry in enumerate(self._journal.replay(), 1):
@@ -352,7 +360,8 @@ class Housekeeping:
             failure = error
         async with self._checkpoint_lock:
             self._logs.finish_reopening(self._clock.now_ms(), failure)
-            with suppress(StorageError):  # the journal has failed, so nothing is written after these entries
+            # Ignore an error: it means that the journal has failed, and accepts no later entry either.
+            with suppress(StorageError):
                 self._logs.journal_returned(self._journal)
 
     async def _check_descriptors(self) -> None:
@@ -387,7 +396,8 @@ class LateTransactionWatch:
         self._config = config
         self._clock = clock
         self._partitions = partitions
-        # By topic, partition and first offset: whether it was logged.
+        # The hanging transactions that the last check found, by topic, partition and first offset. The value says
+        # whether a warning was logged.
         self._late: dict[tuple[str, int, int], bool] = {}
 
     async def check(self) -> None:

@@ -47,7 +47,8 @@ from millstream.protocol import Request, Response
 
 logger = logging.getLogger(__name__)
 
-# A broker without the controller role has no controller listener. The leader of the metadata log reaches it here.
+# The name of the listener on which a broker without the controller role receives the metadata log from its leader. Such
+# a broker has no controller listener.
 LEARNERS_LISTENER = "METADATA"
 
 
@@ -58,7 +59,7 @@ class MetadataServices:
 
     `on_unusable_settings` gets the reason why this node can never join its cluster."""
 
-    # For requests of this node to its own controller. The node sets it when all services exist.
+    # The services with which this node handles requests to its own controller. `Node` sets them once all exist.
     services: Services
 
     def __init__(
@@ -266,7 +267,9 @@ class MetadataServices:
     ) -> None:
         """Register with the controller as a broker that clients reach at `endpoints`.
 
-        `may_lack_records`: the data directory counts as an old backup."""
+        `may_lack_records`: acknowledged records may be missing on the disk. The broker then reports metadata offset 0,
+        as if its directory were an old backup. So the controller lets it lead only partitions that have no other
+        complete replica."""
         self.lifecycle.set_directory_state(0 if may_lack_records else self.quorum.start_index, replica_files)
         await self.lifecycle.start(endpoints)
 

@@ -15,7 +15,8 @@ from millstream.broker.metadata_log import WrongDirectory
 from millstream.wal import Filesystem, StorageError, committed_kinds
 
 CHECKPOINT_SUFFIX = "-checkpoint"
-# Match the version in the first line of a file. Damaged files have no such line, or no second line.
+# These patterns match the format version in the first line of a checkpoint file and of a partition's metadata file.
+# They also require a second line, so that a damaged file is not mistaken for a newer format.
 _OF_CHECKPOINT = re.compile(rb"([0-9]{1,4})\n.")
 _OF_PARTITION = re.compile(rb"version: ([0-9]{1,4})\n.")
 PARTITION_VERSION = 0

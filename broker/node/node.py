@@ -58,10 +58,11 @@ logger = logging.getLogger(__name__)
 
 # How often the node checks its health and logs the problems.
 HEALTH_CHECK_S = 60.0
-# At shutdown, how long the leadership stays here because requests wait for followers. If it moved, they would get an
-# error.
+# How long a stopping node keeps its leadership while produce requests wait for followers. Requests that still wait when
+# the leadership moves get an error.
 COMMIT_TIMEOUT_S = 2.0
-# How long the remaining requests may wait for followers, which may be stopping, too. Then they get an error and retry.
+# How long a stopping node's last requests may wait for followers, which may be stopping, too. After that, the requests
+# get an error, and their clients retry.
 COMMIT_GRACE_S = 0.3
 
 
@@ -131,9 +132,10 @@ class Node:
             await self._serve_clients()
 
     async def set_up(self) -> None:
-        """Apply the set-up, if there is one. Returns earlier if a stop is requested.
+        """Create the topics and other resources that the set-up file or the settings list, if there are any.
 
-        Raises ConfigError if the cluster refuses it. The node still runs then."""
+        Returns earlier if a stop is requested.
+        Raises ConfigError if the cluster refuses the set-up. The node keeps running in that case."""
         await self._optional.apply_setup(
             self._services,
             self._dispatcher,
@@ -151,7 +153,9 @@ class Node:
         await self._health.log_changes()
 
     async def leave(self) -> None:
-        """After a `failure`: move leadership to other brokers. Then end the process. The next start recovers."""
+        """Move leadership to other brokers after a `failure`. Call it instead of `stop`, and then end the process.
+
+        The logs are not closed, so the next start recovers them."""
         await self._metadata_services.lifecycle.shut_down()
 
     async def stop(self) -> None:
@@ -229,18 +233,18 @@ class Node:
         self._state.waits_for_controller = False
 
     def _joined(self, image: MetadataImage) -> Steps[None]:
-        """The controller has registered this broker, so it opens its partitions as the image says.
+        """Open this broker's partitions and subscribe to metadata updates, now that the controller has registered it.
 
-        An earlier image may be outdated: other brokers may lead what this broker led before its restart.
-        """
+        `image` is the first that shows this run of the broker unfenced. An earlier image may be outdated: other brokers
+        may lead what this broker led before its restart."""
         if self._storage.may_lack_records:
             forget_missing_records(self._filesystem, self.data_directory)
         everything = MetadataDelta.between(EMPTY_IMAGE, image)
         logs = self._storage.logs
         logs.keeps_unassigned = not self._metadata_offset.is_covered_by(image)
         yield from self._partitions.on_metadata_update(everything, image)
-        # Pass `image`, not the current one. That may lack topics that were deleted meanwhile, whose logs are still open
-        # and would be taken for strays.
+        # Set aside the logs on disk that are not assigned to this node. Pass `image`, not the publisher's current
+        # image: that may lack topics that were deleted meanwhile, whose logs are still open and must not be set aside.
         self._partitions.set_aside_strays(image)
         if logs.unassigned:
             self._metadata_offset.set_uncertain()
@@ -391,7 +395,7 @@ class Node:
 
     @property
     def console_url(self) -> str:
-        """Where people find the console. Empty if it is off."""
+        """The URL of the web console. Empty if the console is off."""
         return self._optional.console_url
 
     @property
@@ -405,7 +409,9 @@ class Node:
         return self._optional.schema_registry_url
 
     def _set_isolated(self, is_isolated: bool) -> None:
-        """An isolated broker cannot reach the controller. Others may lead its partitions, so it must not serve them."""
+        """Give up all leadership while this broker cannot reach the controller, and resume it afterwards.
+
+        The controller may have elected other leaders meanwhile, so an isolated broker must not act as one."""
         self._state.is_isolated = is_isolated
         if is_isolated:
             self._partitions.resign_all()
@@ -437,7 +443,9 @@ class Node:
             self._fail(reason)
 
     def _write_refused(self, partition: Partition, error: Exception) -> None:
-        """If another replica is in sync, stop, so that it becomes the leader. Otherwise wait until writes succeed."""
+        """Handle a failed disk write: stop this node if it leads and another replica is in sync, which then takes over.
+
+        Otherwise the node keeps running, and later writes try again."""
         self._disk.write_failed()
         if partition.leading is not None and len(partition.leading.isr) > 1:
             self._fail(f"this node leads {partition} and cannot write to it: {error}")

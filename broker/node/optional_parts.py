@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 class OptionalParts:
     """Owns the optional parts of one node. The node calls the methods in this order. Each skips the parts that are off.
 
-    `other_processes`: see `Node`."""
+    `other_processes` has the admin ports of the other nodes of `serve --processes`, see `Node`."""
 
     def __init__(self, config: BrokerConfig, platform: Platform, other_processes: Mapping[int, int] | None) -> None:
         self._config = config
@@ -62,7 +62,9 @@ class OptionalParts:
     # --- checks, before anything on the disk changes -----------------------------------------------------------
 
     def check_setup(self, metadata: MetadataImage) -> None:
-        """Read the set-up, and compare it with the metadata in the data directory. Raises ConfigError."""
+        """Read the set-up (topics and other resources to create at the start), and check it against `metadata`.
+
+        `metadata` is what the data directory contains. Raises ConfigError."""
         config = self._config
         if not config.is_broker or not (config.setup_file or config.create_topics):
             return
@@ -101,7 +103,7 @@ class OptionalParts:
     def add_apis(
         self, apis: Mapping[int, Api], core: NodeCore, services: Services, housekeeping: Housekeeping
     ) -> Mapping[int, Api]:
-        """Returns `apis` with those that the parts add or wrap."""
+        """Returns `apis` plus the APIs that the schema registry, telemetry and fault injection add or wrap."""
         if self._registry is not None:
             from millstream.broker.extensions.schemas.http_port import RegistryPort, with_registry
 
@@ -119,7 +121,10 @@ class OptionalParts:
     def add_admin_port(
         self, apis: Mapping[int, Api], dispatcher: Dispatcher, services: Services, listeners: NodeListeners
     ) -> None:
-        """`apis` are those of `dispatcher`. The admin port replaces them when it begins to count requests."""
+        """Build the admin port, if it is on.
+
+        `apis` are the handlers of `dispatcher`. When the admin port begins to count requests, it replaces them with
+        counting wrappers."""
         meter = self._meter
         if meter is not None:
             self._admin_port = build_admin_port(
@@ -273,7 +278,7 @@ def _import_console() -> type[Console]:
 
 
 def http_tls(listeners: Sequence[Listener], *, is_enabled: bool) -> ssl.SSLContext | None:
-    """HTTP servers use the current certificate of the first listener with TLS."""
+    """The TLS context for an HTTP server: it follows the certificate of the first listener with TLS. None if off."""
     if not is_enabled:
         return None
     from millstream.broker.security.tls import following_context
@@ -348,7 +353,7 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
 
 
 class Mirroring:
-    """The mirrors of a node. They begin when the metadata have the first one, or at the first command about them."""
+    """Runs this node's mirrors. Their code is loaded only for the first mirror in the metadata, or mirror command."""
 
     def __init__(self, services: Services, metadata: MetadataServices) -> None:
         self._services = services

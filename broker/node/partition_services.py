@@ -31,7 +31,8 @@ from millstream.broker.replication import LogChecks, Replication
 class PartitionServices:
     """The partitions of a node and the services around them.
 
-    `commit` syncs the journal. `on_failure` is called if it fails, which is final until a restart."""
+    `commit` syncs the journal. `on_failure` is called if a sync fails. The node then acknowledges no writes until it is
+    restarted."""
 
     def __init__(
         self,
@@ -111,7 +112,7 @@ class PartitionServices:
         return None if self.tiering is None else self.tiering.remote_end_offset(partition)
 
     def findings(self) -> Iterator[Finding]:
-        """What is wrong with the open replicas."""
+        """The health findings about this node's replicas: damaged segments, and followers that make no progress."""
         yield from damage_findings(self.table.node_id, self.log_checks.problems())
         yield from stalled_findings(self.table.node_id, self._replication.stalled)
 

@@ -31,10 +31,10 @@ logger = logging.getLogger(__name__)
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DIAGNOSTICS = signal.SIGUSR1
 STDERR = 2
-# A node raises these if it must not use its data directory. Their messages are for the user.
+# The exceptions with which a node refuses to use its data directory. Their messages are for the user.
 REFUSALS = (DirectoryInUse, UnknownMetadata, WrongDirectory)
 
-# mallopt(3), by the numbers of glibc's <malloc.h>.
+# Parameter numbers for mallopt(3), from glibc's <malloc.h>.
 _M_TRIM_THRESHOLD, _M_TOP_PAD, _M_MMAP_THRESHOLD = -1, -2, -3
 # How much freed memory the process keeps.
 FREED_BYTES_KEPT = 64 * 1024 * 1024
@@ -42,8 +42,8 @@ HEAP_GROWS_BY_BYTES = 4 * 1024 * 1024
 # Larger blocks are returned to the system when they are freed. This is the highest limit that glibc accepts.
 LARGEST_BLOCK_KEPT_BYTES = 32 * 1024 * 1024
 
-# Called when the controller has registered the node. Clients are served when the result is done, or after
-# `JOINED_WAIT_S_MAX`.
+# A callback for `serve --processes`, called when the controller has registered this node. Its future completes when the
+# other processes have joined, too. The node serves clients from then on, or after `JOINED_WAIT_S_MAX`.
 OnJoined = Callable[[], Future[None]]
 JOINED_WAIT_S_MAX = 10.0
 
@@ -82,7 +82,7 @@ def _new_loop() -> asyncio.AbstractEventLoop:
         loop = asyncio.new_event_loop()
     else:
         loop = uvloop.new_event_loop()
-    # Long work must not share the core of the event loop, if that is bound to one.
+    # Worker threads may run on any CPU core. If the event loop is pinned to one core, they must not compete for it.
     loop.set_default_executor(ThreadPoolExecutor(thread_name_prefix="asyncio", initializer=run_on_any_core))
     return loop
 
@@ -115,7 +115,8 @@ async def _serve(
     node = new_node()
     loop = asyncio.get_running_loop()
     _write_diagnostics_on_signal(node, loop)
-    # Until the node has joined, it can end at any time. Process 1 of a container ignores SIGTERM without a handler.
+    # Until the node has joined its cluster, SIGTERM ends the process at once. That needs a handler, because process 1
+    # of a container ignores SIGTERM without one.
     signal.signal(signal.SIGTERM, _end_by_signal)
     if on_joined is None:
         await node.start()
@@ -185,7 +186,7 @@ def _stop_on_signals(
 
 def _write_diagnostics_on_signal(node: Node, loop: asyncio.AbstractEventLoop) -> None:
     def write_state() -> None:
-        # At level WARNING, because the user requested it and may have hidden INFO.
+        # Log at level WARNING, because the user asked for this dump and may have turned off INFO.
         for line in ("state of the node:", *node.describe().splitlines()):
             logger.warning("%s", line)
 

@@ -62,7 +62,7 @@ FileStates = Mapping[str, tuple[int, int, int] | None]
 
 
 class NodeSecurity:
-    """The current state. `security_of_brokers` and `security_of_controllers` are for connections to other nodes."""
+    """The current certificates and login rules of a node, for its listeners and for its connections to other nodes."""
 
     def __init__(self, config: Callable[[], BrokerConfig], publisher: MetadataPublisher, clock: Clock) -> None:
         """Raises ConfigError if this node could not connect to the others."""
@@ -78,7 +78,7 @@ class NodeSecurity:
         )
         # The certificate of each listener, as DER.
         self._certificates: dict[str, bytes] = {}
-        # All certificates by listener. After an invalid change, those that stay in effect.
+        # The certificates in use, by listener name. If a change of the files is invalid, the former ones stay here.
         self._used_certificates: dict[str, tuple[UsedCertificate, ...]] = {}
         self._to_brokers = self._to_controllers = ClientSecurity()
         self.node_users = NodeUsers(AuditLog(clock))
@@ -89,7 +89,7 @@ class NodeSecurity:
         publisher.subscribe(self._close_revoked)
 
     def load(self) -> None:
-        """Load the certificates and logins of all listeners. Raises ConfigError, as `rules_of`."""
+        """Load the certificates and login rules of all listeners. Raises ConfigError if one of them is unusable."""
         self._loaded = {security.name: self.rules_of(security) for security in self._securities()}
 
     def loaded_rules_of(self, security: ListenerSecurity) -> tuple[LoginRules | None, TlsRules | None]:
@@ -97,9 +97,9 @@ class NodeSecurity:
         return self._loaded[security.name]
 
     def rules_of(self, security: ListenerSecurity) -> tuple[LoginRules | None, TlsRules | None]:
-        """The login and TLS rules for new connections.
+        """The login and TLS rules for new connections to a listener.
 
-        Raises ConfigError if they could not log in, or if a certificate cannot be read."""
+        Raises ConfigError if its settings would let no client log in, or if a certificate cannot be read."""
         check_logins(security)
         return self._login_rules(security), self._tls_rules(security)
 
@@ -181,9 +181,10 @@ class NodeSecurity:
         return self._to_controllers
 
     def principals_at_controllers(self) -> Set[str]:
-        """The principal with which this node connects to controllers. Empty if it may be that of a certificate.
+        """The principal with which this node connects to controllers, as a set of at most one.
 
-        With TLS, it always may be: only the controllers know whether they ask for a certificate."""
+        With TLS and no SASL, the set is empty, because the principal is unknown: it comes from this node's certificate
+        if the controllers ask for one, and only they know whether they do."""
         security = self._config().security_of_controllers()
         if security is not None and security.uses_sasl:
             return _own_users(security, security.settings.sasl_mechanism_controller_protocol)

@@ -64,7 +64,7 @@ class DataDirectory:
 
     @property
     def cluster_id(self) -> str:
-        """According to `meta.properties`. "" if it is not known."""
+        """The cluster id in `meta.properties`, or "" if it is not known."""
         return "" if self.properties is None else self.properties.cluster_id
 
     @property
@@ -103,7 +103,10 @@ async def check_start(
 
 
 def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
-    """The node joins a cluster without a metadata log. Let the others treat its directory as a new one."""
+    """Remove the unused metadata log and identity of a node that joins a running cluster with its old partitions.
+
+    If `meta.properties` has no cluster id, it is removed, so the node gets a new directory id. The controllers then do
+    not take it for the voter whose votes were lost."""
     if filesystem.exists(f"{found.path}/{METADATA}"):
         # This metadata log has no entry of any cluster. Earlier versions left such a log when they refused to start.
         filesystem.remove_directory(f"{found.path}/{METADATA}")
@@ -131,7 +134,8 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
     refuse_newer_files(filesystem, path, names, found.partitions)
     if found.metadata.cluster_id:
         _check_identity(found, config.node_id)
-        # The metadata of a node with others may be outdated. It is checked when the node has joined them.
+        # Only a node without other controllers is checked here. The metadata of any other node may be outdated, so
+        # `Node` checks that one after it has joined its cluster.
         if stands_alone(config) and (problem := unreadable_remote_logs(found.metadata, config)):
             raise WrongDirectory(problem)
     else:
@@ -164,7 +168,7 @@ def _check_identity(found: DataDirectory, node_id: int) -> None:
 def _check_lost_metadata(found: DataDirectory, config: BrokerConfig) -> None:
     """Refuse the start if the directory had a metadata log before, unless the node may copy it from others."""
     is_alone = stands_alone(config)
-    # A single node writes its cluster id first, and then creates the metadata log.
+    # A cluster id without a metadata log is normal for a single node: its first start writes the id before the log.
     is_new = not found.partitions and (not found.cluster_id or (is_alone and config.is_broker))
     had_votes = config.is_controller and bool(found.cluster_id)
     if not is_new and (is_alone or had_votes):
@@ -172,9 +176,9 @@ def _check_lost_metadata(found: DataDirectory, config: BrokerConfig) -> None:
 
 
 def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
-    """Why this node must not serve clients, if topics have records in an object store that it does not use.
+    """Return an error message if topics have records in an object store although tiered storage is off, or else "".
 
-    As in Kafka. Otherwise, consumers would silently skip these records."""
+    The node must not serve clients in that case, as in Kafka: consumers would silently skip those records."""
     if not config.is_broker or config.remote_log_storage_system_enable:
         return ""
     tiered = {topic_id for (topic_id, _), remote_log in image.remote_logs.items() if remote_log.segments}
@@ -220,7 +224,7 @@ def _lost_metadata(found: DataDirectory, *, has_others: bool) -> str:
 
 
 def make_room(filesystem: Filesystem, path: str, reserve: DiskReserve) -> None:
-    """Free space if the disk is full: remove files that are not needed, and then use the reserve.
+    """Free space if the disk is full: remove unneeded files, and then the file that reserves space for this case.
 
     This is the first step of a start that changes the disk."""
     if filesystem.exists(path) and filesystem.free_bytes(path) < FULL_BYTES:
@@ -237,7 +241,7 @@ def _unneeded(filesystem: Filesystem, path: str) -> list[str]:
 
 
 def _spare_bytes(filesystem: Filesystem, path: str) -> int:
-    """How much `make_room` can free."""
+    """The bytes that `make_room` can free: the reserve file, deleted partitions and spare journal segments."""
     files = [f"{path}/{RESERVE_FILE}"] if filesystem.exists(f"{path}/{RESERVE_FILE}") else []
     for each in _unneeded(filesystem, path):
         files += [f"{each}/{name}" for name in filesystem.list(each)] if each.endswith(DELETE_SUFFIX) else [each]

@@ -30,7 +30,8 @@ from millstream.wal import Filesystem, Journal, JournalLimits, read_atomic, writ
 logger = logging.getLogger(__name__)
 
 METADATA_OFFSET = "metadata-offset-checkpoint"
-# Higher than any offset of the metadata log.
+# The value of `metadata-offset-checkpoint` while no metadata is known to be new enough for the partitions on disk. It
+# is higher than any offset of the metadata log.
 UNCERTAIN = 10**20 - 1
 
 
@@ -175,11 +176,11 @@ class MetadataOffsetCheckpoint:
         self._filesystem = filesystem
         self._path = f"{directory}/{METADATA_OFFSET}"
         content = (read_atomic(filesystem, self._path) or b"").strip()
-        # Earlier versions do not write the file.
+        # The file may be missing, because older releases do not write it. Offset 0 accepts any metadata.
         self._offset = int(content) if content.isdigit() else 0
 
     def is_covered_by(self, image: MetadataImage) -> bool:
-        """Whether this metadata knows all partitions in the directory that still exist."""
+        """Whether `image` is at least as new as the stored offset, and so has every undeleted partition on disk."""
         return image.metadata_offset >= self._offset
 
     def set_uncertain(self) -> None:

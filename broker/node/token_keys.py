@@ -15,7 +15,8 @@ logger = logging.getLogger(__name__)
 
 FETCH_TIMEOUT_S = 10.0
 DOCUMENT_BYTES_MAX = 1024 * 1024
-# Anybody can send a token with an unknown key. It must not cause more requests to the provider than this.
+# The shortest time between two key downloads that tokens with an unknown key id cause. Anybody can send such a token,
+# and must not be able to flood the identity provider that way.
 UNKNOWN_KEY_REFRESH_S = 60.0
 
 

@@ -33,8 +33,8 @@ class RecordDeletions:
 
     A deletion is complete when it is durable on this node and every live replica has moved its log start offset.
 
-    `least_log_start` returns the lowest log start offset of all live replicas. `on_moved` is called when that of this
-    replica has moved.
+    `least_log_start` returns the lowest log start offset of all live replicas. `on_moved` is called when the log start
+    offset of this replica has moved.
     """
 
     def __init__(
@@ -48,14 +48,15 @@ class RecordDeletions:
         self._durability = durability
         self._least_log_start = least_log_start
         self._on_moved = on_moved
-        # Deletions that are not durable yet.
+        # The futures of deletions that are not durable on this node yet, as an ordered set.
         self._unsynced: dict[asyncio.Future[None], None] = {}
-        # The offsets for which requests wait until every live replica has reached them.
+        # The futures of waiting DeleteRecords requests, each with the log start offset that all live replicas must
+        # reach.
         self._unreplicated: dict[asyncio.Future[None], int] = {}
 
     async def delete_everywhere(self, offset: int, timeout_ms: int) -> int:
         """Delete the records of all replicas, see `Partition.delete_records_before`."""
-        # Do this even if the log already starts there: an earlier request may have moved it without being durable yet.
+        # Advance the log start even if it is already at `offset`: an earlier request's change may not be durable yet.
         await self.advance_log_start(offset)
         self._on_moved()
         try:
@@ -93,7 +94,7 @@ class RecordDeletions:
     def _remove(self, durable: asyncio.Future[None]) -> None:
         self._unsynced.pop(durable, None)
         if not durable.cancelled():
-            # A follower does not await its deletions. Without this, asyncio would log their errors.
+            # Mark the error as retrieved. A follower does not await its deletions, so asyncio would otherwise log it.
             durable.exception()
 
     async def _wait_for_replicas(self, offset: int) -> int:

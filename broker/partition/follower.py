@@ -6,7 +6,8 @@ from collections.abc import Callable
 
 from millstream.broker.log import FullTruncation, Truncation
 
-# The steps of either kind of truncation. Both have the same three, see broker/log/truncation.py.
+# A truncation of a log's tail or of the whole log. Both have the steps `prepare`, `make` and `sync`, see
+# broker/log/truncation.py.
 TruncationSteps = Truncation | FullTruncation
 
 # The `unclean_leader_epoch` that accepts any truncation, for a metadata.version that does not record unclean elections.
@@ -14,10 +15,11 @@ ANY_EPOCH = 2**31 - 1
 
 
 class FollowerRole:
-    """One period of following `leader_id`. Responses of a leader with another epoch do not apply to it.
+    """The state of a partition while it follows one leader in one leader epoch. Each new epoch gets a new object.
 
     `on_stored` is called when the end of the log became durable, was truncated, or could not be written.
-    `unclean_leader_epoch`: committed records of earlier leader epochs may be truncated.
+    `unclean_leader_epoch` is the epoch of the last unclean election. Committed records may be truncated only if they
+    are from an earlier epoch.
     """
 
     __slots__ = ("leader_epoch", "leader_id", "on_stored", "refused_truncations", "unclean_leader_epoch")
@@ -26,7 +28,7 @@ class FollowerRole:
         self.leader_id = leader_id
         self.leader_epoch = leader_epoch
         self.unclean_leader_epoch = unclean_leader_epoch
-        # How often this replica kept records that the leader lacks.
+        # How often this replica has refused to truncate records that the leader lacks, because they may be committed.
         self.refused_truncations = 0
         self.on_stored: Callable[[], None] | None = None
 

@@ -40,8 +40,8 @@ class GroupCommit:
         # The partitions to write and the waiters of this iteration.
         self._to_write: list[Writable] = []
         self._waiters: _Waiters = []
-        # The waiters of earlier iterations. With `flush=interval`, an iteration may be acknowledged before an older
-        # one.
+        # The waiters of earlier event-loop iterations, by a running number. This is no queue, because with
+        # `flush=interval` an iteration may be acknowledged before an older one.
         self._by_iteration: dict[int, _Waiters] = {}
         self._count = 0
 

@@ -52,7 +52,8 @@ class FollowerProgress:
     # Time of the previous fetch, and the leader's log end offset at that time.
     last_fetch_ms: int = 0
     last_leader_end_offset: int = UNKNOWN_OFFSET
-    # A follower does not fetch an idle partition again for hours. Only its session shows that it is still fetching.
+    # The follower's fetch session. A follower may not name an idle partition in a fetch for hours, so only the activity
+    # of its session shows that it is still fetching.
     session: FollowerSession | None = None
 
     def fetched(self, fetch_offset: int, leader_end_offset: int, now_ms: int) -> None:
@@ -60,7 +61,7 @@ class FollowerProgress:
         if fetch_offset >= leader_end_offset:
             self.caught_up_ms = now_ms
         elif self.last_leader_end_offset != UNKNOWN_OFFSET and fetch_offset >= self.last_leader_end_offset:
-            # It has every record that existed at its previous fetch, so it was caught up at that time (as in Kafka).
+            # The follower has every record that existed at its previous fetch, so it was caught up then (as in Kafka).
             self.caught_up_ms = max(self.caught_up_ms, self.last_fetch_ms)
         self.end_offset = fetch_offset
         self.last_fetch_ms = now_ms
@@ -94,9 +95,9 @@ def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) 
 
 
 def effective_min_isr(min_insync_replicas: int, machine_count: int) -> int:
-    """Return the lower of `min.insync.replicas` and the number of machines with a replica.
+    """Return `min.insync.replicas`, limited to the number of machines that have a replica.
 
-    In Kafka, each broker is such a machine."""
+    Kafka limits it to the number of replicas. Here, brokers with the same `broker.machine` count as one."""
     return min(min_insync_replicas, machine_count)
 
 

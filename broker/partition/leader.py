@@ -17,7 +17,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 
 class LeaderHost(Protocol):
-    """What a leader needs from its node."""
+    """The interface through which a `LeaderRole` queries its node. `PartitionTable` implements it."""
 
     @property
     def node_id(self) -> int: ...
@@ -79,7 +79,7 @@ class Promise:
 
 
 class LeaderRole:
-    """One period of leadership. Its leader epoch rises when the controller elects the same replica again.
+    """The state of a partition while this node leads it. The object stays if this node is elected again.
 
     `committed.progress` is the high watermark: the lowest log end offset of the maximal isr. It never decreases.
     """
@@ -121,8 +121,8 @@ class LeaderRole:
             self.leader_epoch = assigned.leader_epoch
             self.epoch_start_offset = self._log.log_end_offset
             self._log.leader_epochs.assign(assigned.leader_epoch, self._log.log_end_offset)
-            # Every follower fetches again with the new epoch. It may have lost its log: see
-            # `controller/reassignment.py`.
+            # Forget the followers' progress: each fetches again with the new leader epoch, and may have lost its log
+            # meanwhile, see `controller/reassignment.py`.
             self.followers, self._joining = {}, frozenset()
         if assigned.partition_epoch <= self.partition_epoch:
             return
@@ -142,7 +142,9 @@ class LeaderRole:
         self.isr_or_config_changed()
 
     def accepted(self, assigned: PartitionImage, now_ms: int) -> None:
-        """Apply the controller's answer to a proposal. It does not say which replicas are still being added."""
+        """Apply the in-sync set that the controller has accepted.
+
+        Its response omits the replicas that a reassignment is adding. They are kept until all of them are in sync."""
         is_complete = set(self._adding_replicas) <= set(assigned.isr)
         self.adopt(replace(assigned, adding_replicas=() if is_complete else self._adding_replicas), now_ms)
 
@@ -209,7 +211,7 @@ class LeaderRole:
     ) -> bool:
         """Record that a follower has everything below `fetch_offset`. Returns True if the high watermark moved.
 
-        Raises KafkaError if the metadata of this node does not list it as a replica. Its own metadata may be newer.
+        Raises KafkaError if this node's metadata does not list the follower as a replica. The follower's may be newer.
         """
         follower = self.followers.get(node_id)
         if follower is None:
@@ -262,9 +264,10 @@ class LeaderRole:
         )
 
     def resume(self, proposal: Proposal | None) -> bool:
-        """Take over the proposal of the previous role of the same epoch. Returns False if the metadata has moved on.
+        """Adopt an unanswered in-sync set proposal from before this node resigned and resumed in the same epoch.
 
-        The controller may still accept it, so the high watermark must wait for the replicas that it names.
+        Returns False if there is none, or if the partition epoch has changed since. Otherwise the controller may still
+        accept it, so the high watermark must wait for the replicas that it names.
         """
         if proposal is None or proposal.partition_epoch != self.partition_epoch:
             return False

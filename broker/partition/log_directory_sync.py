@@ -45,9 +45,9 @@ class LogDirectorySync:
         return log in self._waiting or log in self._syncing
 
     def when_synced(self, log: PartitionLog, callback: Callable[[], None]) -> None:
-        """Sync this pending log before those that nobody waits for, and then run `callback`.
+        """Move this waiting log to the front of the queue, and run `callback` after its directory sync.
 
-        If that fails, the first write tries again, or the log refuses it."""
+        `callback` also runs if the sync fails. The log's first write then syncs again, or is refused."""
         self._callbacks.setdefault(log, []).append(callback)
         if log in self._waiting:
             self._waiting.move_to_end(log, last=False)

@@ -41,7 +41,7 @@ class MirroredRecords:
         self._partition = partition
         self._host = host
         self._unjournalled_bytes = 0
-        # Where the last append ended. -1 before the first one, and after an error.
+        # The log end offset after the last `append`. -1 before the first append, and after an error.
         self._appended_end = -1
 
     def append(self, records: bytes | memoryview) -> None:
@@ -63,11 +63,14 @@ class MirroredRecords:
 
     @property
     def needs_sync(self) -> bool:
-        """Whether the appended records are so large that the journal will only refer to them, after a `sync`."""
+        """Whether the caller should `sync` before `journal`.
+
+        That is so for large appends: the journal then only refers to the records in the segment, instead of copying
+        them."""
         return self._unjournalled_bytes >= SEGMENT_ONLY_BYTES_MIN and self._host.references() is not None
 
     def unsynced_range(self) -> UnsyncedRange | None:
-        """What `sync` has to write to the active segment. None if the journal must have the records."""
+        """The byte range of the active segment that has yet to be synced. None if the journal must copy the records."""
         log = self._partition.log
         sync, end = log.begin_sync(), log.active.size_bytes
         if sync is None:
@@ -75,10 +78,10 @@ class MirroredRecords:
         return UnsyncedRange(sync, log.active.log_path, max(0, end - self._unjournalled_bytes), end)
 
     async def sync(self) -> None:
-        """Sync what was appended before the journal refers to it."""
+        """Sync the appended records on a worker thread, so that the journal only needs to refer to them."""
         sync = self._partition.log.begin_sync()
         if sync is not None:
-            with suppress(StorageError):  # the journal then gets the records themselves
+            with suppress(StorageError):  # after a failure, the journal gets a copy of the records instead
                 await in_worker(sync.run)
 
     def journal(self) -> None:

@@ -53,7 +53,7 @@ class Partition:
         self.topic_id = log.topic_id
         self.index = log.partition
         self._host = host
-        # Whether only a coordinator may write.
+        # Whether this partition is internal: only a coordinator may write to it, and no client.
         self._belongs_to_broker = is_internal(log.topic)
         # The mirror that copies this partition from another cluster. Empty for an ordinary partition.
         self.mirror = ""
@@ -62,7 +62,8 @@ class Partition:
         # At most one of the two roles is set. `leading` is a plain attribute because the produce path reads it often.
         self.leading: LeaderRole | None = None
         self.following: FollowerRole | None = None
-        # The leader epoch in which this node last resigned, and its proposal that the controller had not answered.
+        # The leader epoch in which this node last gave up leadership, and the in-sync set proposal that the controller
+        # had not answered by then. `lead` resumes the proposal if the epoch is still the same.
         self._unanswered_proposal: tuple[int, Proposal | None] = (-1, None)
         # The high watermark while this node does not lead. `LeaderRole.committed` has it otherwise.
         self._high_watermark = log.log_start_offset if high_watermark is None else high_watermark
@@ -124,7 +125,8 @@ class Partition:
             return
         self.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self.following = FollowerRole(leader_id, leader_epoch, unclean_leader_epoch)
-        # Epochs that this replica led without writing a record are not part of the log's history.
+        # Drop the leader epochs at the end in which this replica led without writing a record. They are not part of the
+        # log's history, and must not be compared with the leader's epochs.
         self.log.leader_epochs.truncate_from_end(self.log.log_end_offset)
 
     def resign(self, error: ErrorCode) -> None:
@@ -260,7 +262,7 @@ class Partition:
                 self._write_soon()
 
     def append_failed(self) -> None:
-        """Schedule `write_out` after a failed append. The log refuses records until that has reported the error."""
+        """Schedule `write_out` after a failed append. The log refuses records until `write_out` reports the error."""
         if not self.log.failure:
             self._write_soon()
 
@@ -391,7 +393,9 @@ class Partition:
         return deletion_target(self.log, offset, self.high_watermark)
 
     def delete_below(self, offset: int) -> None:
-        """Delete the records before `offset`, as the whole cluster has. Does nothing if this replica lags behind."""
+        """Delete this replica's records before `offset`, where the remote log or a mirror's source now starts.
+
+        Does nothing if this replica's high watermark has not reached `offset`."""
         if self.log.log_start_offset < offset <= self.high_watermark and not self.is_truncating:
             self._deletions.delete_here(offset)
 
@@ -417,9 +421,9 @@ class Partition:
             self._deletions.advance_log_start(log_start_offset)
 
     def truncate(self, kind: int, payload: bytes, steps: TruncationSteps) -> None:
-        """Run `steps` when the journal entry `payload` is durable.
+        """Append the truncation's journal entry `payload`, and run its `steps` once that entry is durable.
 
-        In the other order, a replay after a crash would put the truncated records behind the new ones."""
+        If the log were truncated first, a replay after a crash could bring the truncated records back."""
         self.is_truncating = True
         self._writer.truncation_begins()
         self._host.durability.append_durably(kind, payload, lambda: self._host.run_truncation(self, steps))
@@ -447,9 +451,10 @@ class Partition:
         return self._host.may_lose_records
 
     def leader_lacks_records(self) -> None:
-        """Report that this replica has committed records that its leader lacks.
+        """Report to the controller that this replica has committed records that its leader lacks.
 
-        The leader has committed no others since."""
+        Call it only if the leader has committed no other records at those offsets, so that this replica can replace
+        it."""
         self._host.follower_is_ahead(self)
 
     # --- reading -----------------------------------------------------------------------------------------------
@@ -461,7 +466,7 @@ class Partition:
 
     @property
     def log_start_offset(self) -> int:
-        """The first record that consumers can read. It may only be in object storage."""
+        """The first offset that consumers can read. With tiered storage, its record may be only in object storage."""
         local = self.log.log_start_offset
         if self._remote_range is None:
             return local
@@ -546,7 +551,7 @@ class Partition:
 
 
 class PartitionHost(LeaderHost, WriterHost, Protocol):
-    """What a partition needs from its node. `PartitionTable` implements it."""
+    """The interface through which a partition uses its node. `PartitionTable` implements it."""
 
     @property
     def clock(self) -> Clock: ...

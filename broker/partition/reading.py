@@ -1,4 +1,4 @@
-"""What reads of a partition return, and what wakes waiting readers."""
+"""The result of reading a partition, and the notification of fetches that wait for new records."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Generic, Protocol, TypeVar
 
 from millstream.broker.log import ReadResult
 
-# Stands for `Partition`. This module cannot import that class.
+# The type `Partition`, which cannot be imported here because its module imports this one.
 P = TypeVar("P")
 
 

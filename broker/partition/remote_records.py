@@ -56,7 +56,9 @@ class RemoteRecords(Protocol):
         ...
 
     async def earlier_records(self, partition: Partition, offset: int) -> EarlierRecords | None:
-        """What a new replica must know of the records before `offset`. None if they have expired. Raises KafkaError."""
+        """The leader epochs and producer states before `offset`, which a replica needs to begin its log there.
+
+        None if the records before `offset` have expired. Raises KafkaError."""
         ...
 
 

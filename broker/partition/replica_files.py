@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 class ReplicaFiles:
     """Tracks which replicas of this node have lost records, and reports them for the controller.
 
-    `high_watermarks`: those that the former run of this node wrote."""
+    `high_watermarks` are those that this node checkpointed before its restart. A log that ends earlier lost records."""
 
     def __init__(self, logs: LogManager, node_id: int, high_watermarks: Mapping[TopicIdPartition, int]) -> None:
         self._logs = logs
@@ -41,13 +41,13 @@ class ReplicaFiles:
         # restored log must reach the end of that replacement, which may be beyond the checkpointed high watermark.
         ends = {key: max(end, high_watermarks.get(key, 0)) for key, end in logs.replaced_ends.items()}
         expected = {**high_watermarks, **ends}
-        # The offset up to which each replica that lost records had them.
+        # The replicas that have lost committed records, each with the offset that its log had reached before the loss.
         self.lost = {key: expected[key] for key in incomplete_partitions(logs.logs, expected)}
         # Replicas that had no directory at the start.
         self.missing: set[TopicIdPartition] = set()
         # Partitions without a leader that have a replica here, with the leader epoch that this node has applied.
         self._leaderless: dict[TopicIdPartition, int] = {}
-        # Leader epoch by partition: this follower has committed records that the leader of that epoch lacks.
+        # Partitions of which this follower has committed records that the leader lacks, each with that leader's epoch.
         self._ahead: dict[TopicIdPartition, int] = {}
         # Whether the controller knows which replicas lost records, and has unfenced this broker.
         self._has_joined = False
@@ -110,15 +110,19 @@ class ReplicaFiles:
         return assigned.leader == self._node_id and key in self.lost and not is_accepted
 
     def high_watermarks(self, current: dict[TopicIdPartition, int]) -> dict[TopicIdPartition, int]:
-        """Returns the high watermarks to checkpoint: `current`, but the former ones of replicas that lost records."""
+        """Returns the high watermarks to checkpoint: `current`, except for replicas that have lost records.
+
+        Those keep their value from before the loss, so that the next start detects the loss again."""
         return current | self.lost
 
     def reports_at_start(self, image: MetadataImage) -> dict[TopicIdPartition, ReplicaReport]:
-        """The replicas that have all acknowledged records according to `image`, but not on the disk."""
+        """The reports for heartbeats before this broker is unfenced: replicas whose files are incomplete.
+
+        A replica is reported only if `image` expects it to have all acknowledged records."""
         own = image.brokers.get(self._node_id)
         if own is not None and not own.fenced:
-            # The controller already knows what this broker has lost. Replicas that it has assigned or elected since are
-            # being created.
+            # This broker is unfenced, so the controller already knows its losses. A replica without files was assigned
+            # or elected since then and is still being created, so it must not be reported as lost.
             return self.reports(image)
         return {
             (topic.topic_id, assigned.partition): ReplicaReport(state, assigned.leader_epoch)
@@ -129,7 +133,7 @@ class ReplicaFiles:
         }
 
     def reports(self, image: MetadataImage) -> dict[TopicIdPartition, ReplicaReport]:
-        """The replicas of partitions without a leader, and those that are ahead of their leader."""
+        """The replica reports for a heartbeat: partitions without a leader, and followers that are ahead of theirs."""
         found = {}
         for key in (*self._leaderless, *self._ahead):
             topic = image.topics_by_id.get(key[0])
@@ -142,7 +146,7 @@ class ReplicaFiles:
             elif key not in self._leaderless:
                 continue
             elif assigned.leader == self._node_id and assigned.leader_epoch != self._leaderless[key]:
-                continue  # it was elected, and this node has not created its log yet
+                continue  # this replica was just elected, and this node has not created its log yet
             elif self._is_offline(topic, assigned) and not must_report_loss(image, assigned, self._node_id):
                 state = ReplicaState.OFFLINE
             if state is not None:

@@ -52,13 +52,14 @@ class ReplicaLogs:
         # Called for a replica that returns to this node, once the journal entry that names its new directory is
         # durable. `open` can then create the log.
         self.on_named: Callable[[TopicIdPartition], None] = _open_later
-        # The creation ids of those new directories. An id is in `_announced` until its journal entry is durable, and in
-        # `_named` during the call of `on_named`.
+        # The random ids of the directories that will be created for returning replicas. An id is in `_announced` until
+        # its journal entry is durable, and in `_named` during the call of `on_named`.
         self._announced: dict[TopicIdPartition, int] = {}
         self._named: dict[TopicIdPartition, int] = {}
-        # True until the first image is applied. A replica without a directory then lost it; later it is a new one.
+        # True until the first image is applied. Until then, a replica without a directory has lost it. Afterwards, such
+        # a replica is newly assigned.
         self._is_starting = True
-        # Logs that are created, but not ready: the disk may refuse one of the steps.
+        # Logs that were created, but whose further set-up in `open` has not succeeded yet. The next `open` repeats it.
         self._unfinished: set[TopicIdPartition] = set()
         # Replicas whose directory was missing, and whose new creation id must be written to the checkpoint files.
         self._to_name: list[TopicIdPartition] = []
@@ -66,10 +67,12 @@ class ReplicaLogs:
     def open(
         self, topic: TopicImage, assigned: PartitionImage, config: LogConfig, remote_log: RemoteLog | None
     ) -> PartitionLog | None:
-        """Returns the log, and creates it if necessary. None if it is offline, or if another replica may have its
-        records (`ReplicaFiles.must_wait`), or until `on_named`.
+        """Open the log of a replica, or create it if necessary.
 
-        `remote_log`: what object storage has of the partition."""
+        Returns None if the log is offline, or if it must not be created yet: because another replica may have its lost
+        records (`ReplicaFiles.must_wait`), or because the journal entry for its new directory is not durable
+        (`on_named` is called when it is).
+        `remote_log` lists the partition's segments in object storage."""
         index, key = assigned.partition, (topic.topic_id, assigned.partition)
         is_absent = self._logs.find(*key) is None
         if is_absent and self._is_starting:
@@ -221,7 +224,8 @@ class OfflineReplicas:
     def add(self, topic: TopicImage, index: int, error: StorageError, *, by_start: bool, waits: bool) -> None:
         """Record why the partition is offline.
 
-        `by_start`: startup could not open it, and has already logged that. `waits`: that error may be temporary.
+        `by_start`: the log already failed to open at startup, which has logged the error. `waits`: that startup error
+        may be temporary, so opening is retried.
         """
         is_retriable = waits if by_start else not isinstance(error, SyncFailed)
         if (topic.topic_id, index) not in self._found and not by_start:
@@ -265,7 +269,7 @@ def _log_missing_directory(log: PartitionLog, replicas: Sequence[int]) -> None:
 
 
 def _sync_at_first_write(log: PartitionLog) -> None:
-    """The default of `on_opened`: does nothing. Without a worker, the first write syncs the directory entries."""
+    """The default of `on_opened`: does nothing. The log's first write then syncs its new directory entries itself."""
 
 
 def _open_later(key: TopicIdPartition) -> None:

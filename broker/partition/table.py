@@ -88,18 +88,20 @@ class PartitionTable:
         self._image = EMPTY_IMAGE
         self._by_name: dict[str, dict[int, Partition]] = {}
         self._by_id: dict[bytes, dict[int, Partition]] = {}
-        # The same dicts by topic name or id as in a request's bytes, so that the produce path needs no decoding.
+        # The partitions of each topic again, by the topic's name or id in the bytes that a request contains. The
+        # produce path thus needs no decoding.
         self._by_encoding: dict[bytes, dict[int, Partition]] = {}
         self._on_leadership: list[OnLeadership] = []
         self._on_role: list[OnRole] = []
         self._run_truncation: Callable[[Partition, TruncationSteps], None] = truncate_now
         self._on_write_failed: list[Callable[[Partition, StorageError], None]] = []
         self._on_report: Callable[[], None] = _report_later
-        # See `write_large_once`. None if the journal must have all records.
+        # A context manager that yields False during a backup. `write_large_once` sets it. While it is None, the journal
+        # gets a copy of all records, also of large appends.
         self._changing_files: Callable[[], AbstractContextManager[bool]] | None = None
         self._on_isr_change: Callable[[Partition], None] = _keep_proposal
-        # Whether this node has lost the controller for so long that others lead. It then leads nothing, whatever its
-        # image says.
+        # Whether this node has given up all leadership, for example because it cannot reach the controller. It then
+        # leads nothing, whatever its image says.
         self._has_resigned_all = False
         self._is_shutting_down = False
 
@@ -154,17 +156,17 @@ class PartitionTable:
         self._run_truncation = run_truncation
 
     def write_large_once(self, changing_files: Callable[[], AbstractContextManager[bool]]) -> None:
-        """Write large appends only to their segments, if metadata.version allows it.
+        """Write large appends only to their segments, without a copy in the journal, if metadata.version allows it.
 
-        `changing_files` yields False while another program holds the files to read them. It reads the journal after
-        the segments, so the journal must have the records meanwhile."""
+        `changing_files` yields False while a backup reads the files. A backup reads the journal after the segments, so
+        the journal must get copies of all records meanwhile."""
         self._changing_files = changing_files
 
     def on_write_failed(self, callback: Callable[[Partition, StorageError], None]) -> None:
         self._on_write_failed.append(callback)
 
     def on_report(self, callback: Callable[[], None]) -> None:
-        """`callback` is called when `files` has something to report to the controller."""
+        """Set the `callback` that is called when a follower is ahead of its leader, which the controller must learn."""
         self._on_report = callback
 
     def on_isr_change(self, callback: Callable[[Partition], None]) -> None:
@@ -220,11 +222,11 @@ class PartitionTable:
                 yield from self.reload_configs(name)
 
     def _mirror_changed(self, partition: Partition) -> None:
-        """Update whether the partition is mirrored, and announce a change."""
+        """Update whether the partition is mirrored. If that has changed, call the `on_role` callbacks."""
         was_mirrored = bool(partition.mirror)
         partition.mirrored_by(self._image.mirror_of(partition.topic_id, partition.index))
         if bool(partition.mirror) != was_mirrored:
-            self._announce_role(partition)  # a follower moves to another lane, see replication/lanes.py
+            self._announce_role(partition)  # a follower then moves to another fetcher, see replication/lanes.py
 
     def reload_configs(self, topic: str) -> Steps[None]:
         partitions = list(self.of_topic(topic).values())
@@ -239,7 +241,8 @@ class PartitionTable:
     def set_aside_strays(self, image: MetadataImage) -> None:
         """Set aside the replicas on disk that the metadata no longer assigns to this node, at the end of the start.
 
-        `image` shows this run of the broker, so it is of this cluster and as new as the start."""
+        `image` must contain the registration of this run of the broker. That proves that it belongs to this cluster,
+        and is not older than the start."""
         assigned = {
             (topic.topic_id, partition.partition)
             for topic in image.topics_by_id.values()
@@ -250,8 +253,10 @@ class PartitionTable:
         self.durability.wake()
 
     def resign_all(self) -> None:
-        """Resign from every partition. The controller has elected other leaders, although this node's image does not
-        show it."""
+        """Give up the leadership of every partition, whatever this node's image says.
+
+        Called if this node is stopping, has failed, or cannot reach the controller, which may have elected other
+        leaders."""
         self._has_resigned_all = True
         self._assign_roles()
 
@@ -395,9 +400,9 @@ class PartitionTable:
         return partitions
 
     def _remove_replica(self, partition: Partition) -> None:
-        """Remove a replica that has moved to other brokers.
+        """Close and delete a replica that was reassigned to other brokers.
 
-        These have all its records, so waiting requests get NOT_LEADER_OR_FOLLOWER."""
+        Those brokers have all its records, so waiting requests get NOT_LEADER_OR_FOLLOWER."""
         logger.info("%s has no replica here any more", partition)
         partitions = self._by_id[partition.topic_id]
         del partitions[partition.index]

@@ -34,7 +34,7 @@ def truncate_to_leader(
     """Truncate the log where it diverges from the leader's, see `truncation_offset`. Raises StorageError.
 
     Raises LeaderLacksRecords, see `require_accepted`.
-    `FollowerRole.on_stored` is called when that is durable."""
+    `FollowerRole.on_stored` is called when the truncation is durable."""
     log = partition.log
     offset = log.truncation_offset(truncation_offset(log, leader_epoch, leader_end_offset))
     require_accepted(partition, offset, leader_high_watermark)
@@ -61,9 +61,10 @@ def require_accepted(partition: Partition, offset: int, leader_high_watermark: i
     """Raise LeaderLacksRecords if the truncation to `offset` would delete committed records, and no unclean election
     accepted that.
 
-    Then this replica keeps them. If the leader has committed nothing after `offset`, this replica can replace it, and
-    nothing is lost. With `flush=os` or `flush=interval`, this is also tried with records that may be committed: the
-    last high watermark that this node stored may be older than what the leader lost in a power failure."""
+    The follower then keeps its records. If the leader has committed nothing after `offset`, this replica reports that
+    it can replace the leader, so that nothing is lost. With `flush=os` or `flush=interval`, it also tries that for
+    records above its high watermark. They may be committed, because the stored high watermark may be older than the
+    records that the leader lost in a power failure."""
     role, log, high_watermark = partition.following, partition.log, partition.high_watermark
     if role is None or offset >= log.log_end_offset:
         return
@@ -103,7 +104,7 @@ def restart_at(partition: Partition, offset: int, earlier: EarlierRecords | None
 
     `earlier` describes the records before `offset`, if object storage has them.
 
-    `FollowerRole.on_stored` is called when that is durable."""
+    `FollowerRole.on_stored` is called when the deletion is durable."""
     log = partition.log
     if log.log_start_offset == log.log_end_offset:
         logger.info("%s: starting at offset %d, where the leader's records begin", partition, offset)
@@ -140,7 +141,8 @@ def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: i
     return min(leader_end_offset, own_end_offset, end_offset)
 
 
-# Finds where a log diverges from the leader's, by comparing leader epochs (KIP-101, KIP-595).
+# The result of `diverging_epoch` if the logs do not diverge, as is usual. It is the default object of the response's
+# field, so the codec can skip it without a comparison.
 
 # The usual result: the logs do not diverge. It is the field's default object, so the codec can skip it without a
 # comparison.
@@ -167,7 +169,7 @@ def diverging_epoch(partition: Partition, last_fetched_epoch: int, fetch_offset:
 def replica_divergence(partition: Partition, last_fetched_epoch: int, fetch_offset: int) -> EpochEndOffset:
     """Like `diverging_epoch`, for a follower. If it is ahead of this log and sent no epoch, return the end of this log.
 
-    Kafka's follower requests that offset in this case, and truncates to it.
+    Kafka's follower would ask for the leader's log end offset in this case, and truncate to it.
     """
     found = diverging_epoch(partition, last_fetched_epoch, fetch_offset)
     end_offset = partition.log.journalled_end_offset

@@ -34,7 +34,7 @@ class TruncationQueue:
         self._is_stopped = False
 
     def add(self, partition: Partition, steps: TruncationSteps) -> None:
-        """Truncate the log of `partition`, and report the progress to it."""
+        """Queue the truncation of `partition`'s log. The partition is notified of the result."""
         if self._is_stopped:
             truncate_now(partition, steps)
             return

@@ -16,13 +16,14 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# Appends of this size in one event-loop iteration are written to the segment only, see `log/synced_entries.py`. For
-# smaller ones, the sync of a further file takes longer than writing the records to the journal, too.
+# If a partition appends at least this much in one event-loop iteration, the records are synced in the segment, and the
+# journal only refers to them (`log/synced_entries.py`). Smaller appends are copied into the journal, which is faster
+# than syncing a further file.
 SEGMENT_ONLY_BYTES_MIN = 256 * 1000
 
 
 class WriterHost(Protocol):
-    """What a writer needs from its node."""
+    """The interface through which a `RecordWriter` reaches the node's journal."""
 
     @property
     def durability(self) -> Durability: ...
@@ -53,7 +54,7 @@ class RecordWriter:
         self._log = log
         self._host = host
         self._on_durable = on_durable
-        # Recovery found the log durable up to here.
+        # The offset up to which the log is durable. After recovery, that is its whole length.
         self.durable_end_offset = log.log_end_offset
         # End offset of the last journal entry.
         self._journalled_end_offset = log.log_end_offset
@@ -90,7 +91,9 @@ class RecordWriter:
         return bool(entry)
 
     def _append_reference(self, size_bytes: int, on_durable: OnDurable) -> bool:
-        """Journal that the segments have all records. Returns False if the journal must have them."""
+        """Append a journal entry that only refers to the records in the segments, instead of copying them.
+
+        Returns False if that is not possible now. The caller then journals the records themselves."""
         committer = self._host.references()
         synced = None if committer is None else self._log.synced_entry()
         if committer is None or synced is None:
@@ -102,7 +105,7 @@ class RecordWriter:
         return True
 
     def write_failed(self, error: StorageError) -> bool:
-        """Handle an error of `write_out`. Returns whether it differs from the last one, and logs it then."""
+        """Handle an error of `write_out`. Logs it and returns True, unless the previous write failed the same way."""
         self.committed_bytes.forget()
         if str(error) == self._refusal:
             return False

@@ -23,7 +23,7 @@ class FetchBounds:
 
 
 class FetchSessionHandler:
-    """One session. After a broken connection or an error, the fetcher starts a new one."""
+    """Tracks the id, epoch and partitions of one fetch session. After an error, the fetcher creates a new handler."""
 
     def __init__(self, node_id: int, broker_epoch: int) -> None:
         self._replica = ReplicaState(replica_id=node_id, replica_epoch=broker_epoch)
@@ -43,7 +43,7 @@ class FetchSessionHandler:
             self._forgotten[key] = None
 
     def request(self, partitions: Iterable[Partition], bounds: FetchBounds) -> FetchRequest:
-        """Build the next request: `partitions` with their new fetch offsets. The session keeps the others."""
+        """Build the next request, with the new fetch offsets of `partitions`. The leader remembers the others."""
         request = FetchRequest(
             replica_state=self._replica,
             # The first request must return at once. Its response has the session id, without which no second request
@@ -72,7 +72,7 @@ class FetchSessionHandler:
 
 
 def position_of(partition: Partition, partition_max_bytes: int) -> FetchPartition:
-    """The fetch position of `partition`. The leader also takes it as the acknowledgement of everything before."""
+    """The entry for `partition` in a fetch request. Its fetch offset also acknowledges all records before it."""
     log = partition.log
     return FetchPartition(
         partition=log.partition,

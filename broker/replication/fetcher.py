@@ -56,7 +56,7 @@ FAILURES_BEFORE_LOGGING = 4
 
 @dataclass(frozen=True, slots=True)
 class FetcherLimits:
-    """The settings, as read for each request."""
+    """The limits and timeouts of a fetcher. It reads them from the current settings for each request."""
 
     bounds: FetchBounds
     timeout_ms: int
@@ -77,7 +77,8 @@ class Peer(Protocol):
     def close(self) -> None: ...
 
 
-# (partition, offset) -> what came before `offset`. None if those records have expired. Raises KafkaError.
+# A function (partition, offset) that returns the leader epochs and producer states of the records before `offset` that
+# are in object storage. It returns None if those records have expired, and raises KafkaError.
 FindEarlierRecords = Callable[[Partition, int], Awaitable[EarlierRecords | None]]
 
 
@@ -113,7 +114,8 @@ class Fetcher:
         self._throttle = throttle
         self._append_records = append
         self._earlier_records = earlier_records
-        # Partitions that wait for object storage before they restart where the leader's disk begins.
+        # Partitions whose missing records the leader has only in object storage. Each task reads the state of those
+        # records from there, and then restarts the log at the offset where the leader's local log begins.
         self._restarting: dict[Followed, asyncio.Task[None]] = {}
         self._held_back: dict[Followed, None] = {}
         self._pause: asyncio.TimerHandle | None = None
@@ -131,7 +133,7 @@ class Fetcher:
         self._requests = 0
         # The numbers of the last request that was sent, and of the last one that was answered.
         self._sent = self._answered = 0
-        # Since when requests have been waiting for a response; None if there are none.
+        # The event-loop time since which the leader has left requests unanswered. None if no request is waiting.
         self._unanswered_since_s: float | None = None
         self._is_send_scheduled = False
         self._problem = ""
@@ -207,8 +209,8 @@ class Fetcher:
     def _why_waiting(self, followed: Followed, limit_s: float, is_catching_up: bool) -> str:
         """Returns why the partition makes no progress. Empty if it has all records, or has a good reason to wait."""
         log = followed.partition.log
-        # Earlier failures only count while a retry is pending. After a successful retry the count may stay, because the
-        # response leaves out a partition without new records.
+        # Report the last failure only while its retry is pending. `failures` alone is not enough: it stays above 0
+        # after a successful retry if the response left out the partition, as it does when there are no new records.
         is_retrying = followed.retry is not None or followed in self._to_fetch or followed.last_request > self._answered
         if followed.failures and is_retrying:
             return followed.last_problem
@@ -220,7 +222,7 @@ class Fetcher:
             return self._problem
         if self.unanswered_s > limit_s + self._limits().bounds.max_wait_ms / 1000:
             return "the leader does not answer"
-        # With a large backlog, partitions wait for their turn.
+        # A lagging partition is not stalled while another one is catching up, whose records may fill the responses.
         if log.log_end_offset >= followed.progress.leader_high_watermark or is_catching_up:
             return ""
         is_throttled = self._throttle is not None and self._throttle.covers(log.topic, log.partition)
@@ -341,8 +343,9 @@ class Fetcher:
         divergence."""
         diverges = data.diverging_epoch.epoch != -1 or data.diverging_epoch.end_offset != -1
         if (data.error_code or diverges) and followed in self._storing:
-            # The error or divergence is about the position before the records that are being stored. The next fetch
-            # finds out if it is still so. The journal must get these records before it can get a truncation.
+            # The error or divergence refers to an older fetch offset, from before the records that are now being
+            # stored. Ignore it: the next fetch reports it again if it still applies. The journal must get these records
+            # before it can get a truncation.
             return False
         try:
             if data.error_code != ErrorCode.NONE:
@@ -392,7 +395,7 @@ class Fetcher:
         """Handle a response whose first batch begins before the end of this log. Raises KafkaError and StorageError."""
         log, first = followed.partition.log, read_batch_header(data.records or b"")
         if followed in self._storing or log.log_end_offset != followed.fetch_offset:
-            # This answers an earlier fetch. The log already has these records, and another fetch follows.
+            # The response belongs to an earlier fetch. Ignore it: the log has these records, and another fetch follows.
             return
         has_only_deleted = log.log_end_offset <= max(log.log_start_offset, data.log_start_offset)
         if not has_only_deleted or first.last_offset < log.log_end_offset:
@@ -415,7 +418,7 @@ class Fetcher:
         if followed not in self._storing or not followed.partition.is_stored:
             return
         if followed.first_response is not None:
-            self._loop.call_soon(self._append_first, followed)  # not within the callback of the journal
+            self._loop.call_soon(self._append_first, followed)  # deferred: do not append within the journal's callback
             return
         self._storing.discard(followed)
         if followed.partition.log.log_end_offset == followed.fetch_offset:
@@ -426,9 +429,10 @@ class Fetcher:
             self._send_next()
 
     def _append_first(self, followed: Followed) -> None:
-        """Append the kept response after the log has restarted at its first batch.
+        """Append `followed.first_response`, now that the log has been emptied and restarted at its first batch.
 
-        The leader would refuse a fetch from that offset."""
+        The response was kept because it cannot be fetched again: that batch begins before the leader's log start
+        offset."""
         data, followed.first_response = followed.first_response, None
         if data is None or followed not in self._storing:
             return

@@ -1,4 +1,4 @@
-"""What a fetcher knows of each of its partitions, and when such a partition counts as stalled."""
+"""The state that a fetcher keeps for each partition, and the detection of partitions that make no progress."""
 
 from __future__ import annotations
 
@@ -9,10 +9,11 @@ from millstream.broker.partition import FollowerRole, Partition
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.messages.fetch import PartitionData
 
-# Operators set one level for everything that a fetcher logs, see config/logger_levels.py.
+# Use the fetcher's logger, so that operators set one level for all of its messages (config/logger_levels.py).
 logger = logging.getLogger("millstream.broker.replication.fetcher")
 
-# Greater than the number of any request.
+# The value of `last_request` before a partition's first request. It is above every request number, so all responses
+# about the partition are ignored until then.
 NEVER = 2**63 - 1
 
 
@@ -45,11 +46,13 @@ class Followed:
         # Whether this replica had every committed record, according to the leader's last response.
         self.has_all = False
         self.failures = 0
-        # The last logged problem, so that each is logged once.
+        # `problem` is the last error that was logged, so that it is not logged again. `last_problem` is the last error,
+        # logged or not.
         self.problem = ""
         self.last_problem = ""
         self.retry: asyncio.TimerHandle | None = None
-        # A response that is appended when the log has restarted at its first batch.
+        # A fetch response whose first batch begins before the leader's log start offset. It is kept while this log
+        # restarts at that batch, and is appended afterwards.
         self.first_response: PartitionData | None = None
         self.progress = Progress(partition, role.leader_id)
 
@@ -59,16 +62,16 @@ class Followed:
 
 
 class Progress:
-    """Notices that a follower waits for records and its log does not grow. Logs when that begins and ends."""
+    """Detects a stalled follower: one that lacks records and whose log does not grow. Logs the stall and its end."""
 
     __slots__ = ("_checked_end_offset", "_is_stalled", "_leader_id", "_moved_s", "_partition", "leader_high_watermark")
 
     def __init__(self, partition: Partition, leader_id: int) -> None:
         self._partition = partition
         self._leader_id = leader_id
-        # According to the leader's last response.
+        # The leader's high watermark in its last response. -1 before the first response.
         self.leader_high_watermark = -1
-        # The log's end at the last check, and when it last moved or had no need to.
+        # The log end offset at the last check, and the last time at which the log grew or had a good reason not to.
         self._checked_end_offset = -1
         self._moved_s = 0.0
         self._is_stalled = False

@@ -45,7 +45,7 @@ _OUTDATED = frozenset(
     }
 )
 
-# By topic id and partition.
+# The proposed in-sync sets of one AlterPartition request, by topic id and partition.
 _Proposals = dict[tuple[bytes, int], tuple[Partition, Proposal]]
 
 

@@ -1,13 +1,4 @@
-"""Lanes: which partitions of one leader share a fetcher and its connection, and how that fetcher appends.
-
-The next request of a fetcher waits until everything that it has got is on the disk. So partitions that no producer
-waits for must not share one with the others:
-
-| lane | partitions | appends |
-|---|---|---|
-| `num.replica.fetchers` ordinary ones | those that clients write, spread by a hash | in the next group commit |
-| the bulk lane | mirrored ones | large ones are synced on a thread first, see `MirroredRecords` |
-"""
+"""Lanes: the groups into which a follower divides the partitions of one leader. Each has its own fetcher."""
 
 from __future__ import annotations
 
@@ -22,13 +13,15 @@ from millstream.broker.replication.fetch_session_handler import FetchBounds
 from millstream.broker.replication.fetcher import Append, FetcherLimits
 from millstream.protocol.errors import KafkaError
 
-# Limit of one response in the bulk lane. The event loop appends all of it at once.
+# The size limit of a fetch response for mirrored partitions. The event loop appends a whole response without a pause.
 BULK_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Lane:
-    """`name` is the end of the fetcher's client id."""
+    """A group of one leader's partitions that share a fetcher, with that fetcher's limits and append function.
+
+    `name` is the end of the fetcher's client id."""
 
     name: str
     limits: Callable[[], FetcherLimits]
@@ -36,7 +29,9 @@ class Lane:
 
 
 class Lanes:
-    """The lanes of this broker. They are the same for every leader."""
+    """Assigns each followed partition to a lane: the group of one leader's partitions that share a fetcher.
+
+    Mirrored partitions have a lane of their own. The others are spread over `num.replica.fetchers` lanes."""
 
     def __init__(self, config: Callable[[], BrokerConfig], bulk_appends: BulkAppends) -> None:
         self._config = config
@@ -67,7 +62,7 @@ class Lanes:
 
 
 class BulkAppends:
-    """Appends the fetched records of the bulk lane, and owns their syncs."""
+    """Appends what a follower fetches for mirrored partitions, and owns the tasks that sync large appends."""
 
     def __init__(self, partitions: PartitionTable, loop: asyncio.AbstractEventLoop) -> None:
         self._partitions = partitions

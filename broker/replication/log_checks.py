@@ -27,11 +27,13 @@ from millstream.wal import StorageError
 logger = logging.getLogger(__name__)
 
 CLIENT_ID = "repair"
-# The first round begins this long after the start at the latest, so that nodes which are often restarted have one.
+# The first background check of all segments begins at most this long after the start, even if log.check.interval.ms is
+# longer. Otherwise a node that is often restarted would never be checked.
 FIRST_ROUND_S = 600.0
 # How soon a change of log.check.interval.ms has an effect.
 INTERVAL_CHECK_S = 10.0
-# The shortest time between two checks of a suspected segment, or two reports of a partition to its leader.
+# The shortest time between two checks of a segment that is suspected of damage. It also limits how often a follower
+# reports damaged records of one partition to the leader.
 SUSPICIONS_APART_S = 5.0
 RETRY_S_MIN = 0.5
 RETRY_S_MAX = 30.0
@@ -50,9 +52,10 @@ class _Damaged:
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """The result of checking one segment.
+    """The result of checking one segment for damage.
 
-    `next_offset` is -1 after the last one. `problem` is empty unless damage is left."""
+    `next_offset` is the base offset of the next segment, or -1 after the last segment. `problem` says why damage could
+    not be repaired, and is empty if none is left."""
 
     path: str
     size_bytes: int
@@ -62,7 +65,7 @@ class Checked:
 
 
 class LogChecks:
-    """Runs the checks and repairs of this node.
+    """Checks the segments of this node for damage, and repairs them from other replicas.
 
     Call `use` before partitions are opened. Use this class on the event loop's thread."""
 
@@ -113,7 +116,7 @@ class LogChecks:
             await drainer.cancel()
 
     def problems(self) -> dict[Partition, str]:
-        """The damaged partitions, each with the reason why it is not repaired. That is empty before the first try."""
+        """The damaged partitions, each with the reason why its last repair failed, or "" before the first attempt."""
         return {each: damaged.problem for each, damaged in self._damaged.items() if _is_damaged(each)}
 
     def _role_changed(self, partition: Partition) -> None:
@@ -154,9 +157,9 @@ class LogChecks:
             logger.error("%s could not be checked for damage: %s", log, error)
 
     async def _keep_rate(self, size_bytes: int) -> None:
-        """Pause after a step to keep to `log.check.bytes.per.second`.
+        """Pause after a check has read `size_bytes`, to stay below `log.check.bytes.per.second`.
 
-        A short step counts as a full one: small batches cost more processor time for each byte."""
+        A short read counts as STEP_BYTES, because small batches cost more processor time for each byte."""
         # This sleep enforces the rate limit. It does not wait for anything.
         await asyncio.sleep(max(size_bytes, STEP_BYTES) / self._config().log_check_bytes_per_second)
 

@@ -73,7 +73,7 @@ class NotRepaired(Exception):
 
 
 class _Unsuitable(Exception):
-    """One replica cannot help. The message completes "node 2 …"."""
+    """Raised if another replica cannot supply the batches for a repair. The message continues "node 2 …"."""
 
 
 class Repair:
@@ -90,11 +90,12 @@ class Repair:
         self._upkeep = upkeep
         self._gives_up = gives_up
         self._truncations = self._log.segments.truncations
-        # Why the sources could not help with the last damage.
+        # By node id: why that replica could not supply the damaged range that was tried last.
         self._refusals: dict[int, str] = {}
-        # The sources that have the offsets of the last damage, but other batches.
+        # The node ids of replicas that have committed the offsets of that damaged range, but with different batches.
         self._differing: list[int] = []
-        # The end offsets of damaged ranges that the sources have reported, and whether a source has not answered.
+        # The end offsets of ranges that other replicas have reported as damaged on their side, too. `_lacks_answer` is
+        # True if one of the replicas could not be reached.
         self._damage_ends: list[int] = []
         self._lacks_answer = False
 
@@ -172,7 +173,9 @@ class Repair:
         return True
 
     async def _fill(self, new: NewSegment, damage: Damage, *, gives_up: bool) -> bool:
-        """Append the batches of one damage. Replicas that are damaged at other places complete each other."""
+        """Append the batches of one damaged range to `new`, taken from other replicas. Returns whether that succeeded.
+
+        The batches may come from several replicas, if each of them has only a part of the range intact."""
         filling = DamageFilling(new, damage, self._log.log_start_offset)
         while not await self._fill_from_all(filling, may_have_gaps=gives_up or not new.expected.is_compacted):
             if not gives_up or self._lacks_answer:
@@ -188,7 +191,8 @@ class Repair:
             for node_id in self._sources:
                 await self._fill_from(node_id, filling, accepts_gaps=False)
         if may_have_gaps and not filling.is_done and not self._lacks_answer:
-            # Try again, and accept gaps: if a source has committed these offsets, those it lacks have no records.
+            # Try again, and accept gaps between batches. If a replica has committed the whole range, an offset that it
+            # lacks has no record, for example because of compaction.
             for node_id in list(self._differing):
                 if await self._fill_from(node_id, filling, accepts_gaps=True):
                     return True
@@ -246,7 +250,8 @@ class Repair:
     async def _copy_segment(self, node_id: int, new: NewSegment, versions: set[int]) -> None:
         """Fill a new segment with the batches of one replica.
 
-        `versions` collects the `files_version` of its responses."""
+        `versions` collects the `files_version` of each response. That number changes when the replica is compacted,
+        repaired or truncated, and the copy then fails."""
         start_offset, end_offset = max(new.old.base_offset, self._log.log_start_offset), new.expected.end_offset
         aborted: list[AbortedTransaction] = []
         await in_worker(new.begin)
@@ -298,11 +303,12 @@ class Repair:
             offset = max(next_offset, offset + 1)
 
     def _diverges(self, response: ReadReplicaResponse) -> bool:
-        """Whether the source may have other records than this replica. Its high watermark then means nothing, and its
-        compaction may have removed earlier records because of them.
+        """Whether the responding replica may have other records than this one: the epochs of its last offset differ.
 
-        Either of the two may have records that a later leader lacks. Only a follower that has copied records of the
-        source's last epoch knows that its own are not among them."""
+        Its high watermark then says nothing about this log, and its compaction may have removed records because of
+        newer ones that this log lacks.
+        Either replica may have records that a later leader lacks. This replica can rule that out only if it has copied
+        records of the other one's last leader epoch."""
         return self._log.leader_epochs.epoch_of(response.log_end_offset - 1) != response.last_epoch
 
     def _require_unchanged(self, segments: list[Segment]) -> None:
@@ -375,7 +381,7 @@ async def _copy(new: NewSegment, position: int, end: int) -> None:
 async def report_damage(peer: PeerConnection, partition: Partition, offset: int) -> None:
     """Ask another replica to check its segment, because it has sent a damaged batch from `offset` on."""
     request = CheckLogRequest(topic_id=partition.topic_id, partition=partition.index, offset=offset, is_report=True)
-    with suppress(PeerUnreachable):  # it is reported again if it is sent again
+    with suppress(PeerUnreachable):  # ignored: the damage is reported again when the batch is next received
         await peer.send(request, CheckLogResponse, version=0, timeout_ms=TIMEOUT_MS)
 
 

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 # How often leaders end expired waits and check for lagging followers.
 CHECK_INTERVAL_S = 0.5
-# How often followers check that they make progress, at most.
+# The longest time between two checks for followers that make no progress.
 PROGRESS_CHECK_S = 5.0
 # A follower is stalled after this time without progress, or after replica.lag.time.max.ms if that is shorter.
 STALLED_S_MAX = 30.0
@@ -61,7 +61,7 @@ class Replication:
         self._node_id = partitions.node_id
         self._bulk_appends = BulkAppends(partitions, loop)
         self._lanes = Lanes(config, self._bulk_appends)
-        # By leader id and name of the lane.
+        # The fetchers by leader id and lane name. A lane is a group of partitions that share a fetcher, see lanes.py.
         self._fetchers: dict[tuple[int, str], Fetcher] = {}
         self._fetcher_of: dict[TopicIdPartition, Fetcher] = {}
         self._isr_proposals = IsrProposals(
@@ -70,7 +70,8 @@ class Replication:
         self._stopping: set[asyncio.Task[None]] = set()
         # Whether the last checkpoint of the high watermarks failed.
         self._checkpoint_failed = False
-        # Leaders without a response at the last check, and those that were reported as unreachable.
+        # Leaders that had not answered for too long at the last check. A leader that is silent in two checks in a row
+        # is reported to the controller, and is then in `_unreachable_leaders`.
         self._silent_leaders: frozenset[int] = frozenset()
         self._unreachable_leaders: frozenset[int] = frozenset()
         self._on_unreachable_leaders: Callable[[frozenset[int]], None] = _no_controller

@@ -51,7 +51,7 @@ class Rate:
         return self._total * 1000 / self._elapsed_ms(now_ms)
 
     def ms_until_at_most(self, bytes_per_second: int, now_ms: int) -> int:
-        """Return when the average will have fallen to `bytes_per_second`, if nothing more is recorded."""
+        """Return the ms until the average has fallen to `bytes_per_second`, if nothing more is recorded."""
         self._forget_old(now_ms)
         if not self._samples or not bytes_per_second:
             return self._window_ms
@@ -68,7 +68,7 @@ class Rate:
 
 @dataclass(frozen=True, slots=True)
 class ThrottleSettings:
-    """The topic config with the replicas, and the broker config with the rate."""
+    """The settings of one throttle: the name of the topic config that lists its replicas, and a getter for its rate."""
 
     replicas: str
     rate: Callable[[BrokerConfig], int]
@@ -79,7 +79,7 @@ FOLLOWER = ThrottleSettings(FOLLOWER_REPLICAS, lambda config: config.follower_re
 
 
 class ReplicationThrottle:
-    """The throttle of one direction, sending or fetching.
+    """Limits the replication rate in one direction: what this broker sends as a leader, or fetches as a follower.
 
     `started` is the broker's config at startup. `config` is read at every check, so changes apply immediately.
     """
@@ -103,7 +103,7 @@ class ReplicationThrottle:
         )
 
     def covers(self, topic: str, partition: int) -> bool:
-        """Whether the topic's config names this broker's replica of the partition."""
+        """Whether this broker's replica of the partition is listed in the topic's `*.throttled.replicas` config."""
         named = self._publisher.image.topic_configs(topic).get(self._settings.replicas)
         if not named:
             return False
@@ -121,7 +121,7 @@ class ReplicationThrottle:
         return rate < UNLIMITED and self._measured.bytes_per_second(self._clock.monotonic_ms()) > rate
 
     def record(self, size_bytes: int) -> None:
-        """Count bytes of a covered replica that were sent or fetched."""
+        """Count bytes that were sent or fetched for a replica to which this throttle applies."""
         self._measured.record(size_bytes, self._clock.monotonic_ms())
 
     @property
