@@ -51,11 +51,11 @@ class _Group:
 class _Problem(NamedTuple):
     """What is wrong with a partition. Partitions with the same problem are one finding.
 
-    Those without a leader wait for one of the `awaited` replicas.
+    The other fields are for partitions without a leader, which wait for one of the `awaited` replicas.
 
-    `has_others`: a replica without all records runs. It could be elected, and the rest would be lost.
-    `stopped_others`: the nodes of such replicas if none of them runs.
-    `damaged`: the running nodes if none of them can read the partition."""
+    `has_others`: a replica that may lack records is running. An unclean election could choose it, and lose those
+    records. `stopped_others`: the nodes of such replicas if none of them runs. `damaged`: the running nodes if none of
+    them can read the partition."""
 
     kind: Kind
     awaited: tuple[AwaitedReplica, ...] = ()
@@ -64,7 +64,7 @@ class _Problem(NamedTuple):
     damaged: tuple[int, ...] = ()
 
 
-# Severity, problem and advice.
+# By kind of finding: (severity, problem, advice), for partitions that have a leader.
 _OF_PARTITIONS_WITH_LEADER = {
     Kind.PARTITIONS_UNDER_MIN_ISR: (
         Severity.CRITICAL,

@@ -75,7 +75,7 @@ class Disk:
         self._check: asyncio.Future[DiskState] | None = None
 
     def write_failed(self) -> None:
-        """A write of records failed, so the next checks try to write."""
+        """Note that a write of records failed. The next checks then test the disk by writing a small file."""
         self._has_failed = True
 
     def watched(self, commit: Callable[[], int]) -> Callable[[], int]:

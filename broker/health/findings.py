@@ -64,9 +64,9 @@ class Finding(msgspec.Struct, frozen=True):
 
     `problem` and `advice` stay the same while the state lasts, so that they can be labels of a metric.
 
-    `node_id` is the only node that needs attention, or NO_NODE. `partitions` are named like `orders-0`. `count` also
-    includes those that the reader may not see. `command` does what the end of `advice` announces. `details` is
-    empty, or has a few words about each of `partitions`."""
+    `node_id` is the only node that needs attention, or NO_NODE. `partitions` are named like `orders-0`. `count` is the
+    number of affected partitions, including those that the user may not see. `command` is a shell command that carries
+    out the last sentence of `advice`. `details` is empty, or has a few words about each of `partitions`."""
 
     # A `Kind`. During an upgrade, other nodes may send kinds that this one does not know.
     kind: str

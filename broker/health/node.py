@@ -31,7 +31,7 @@ class NodeState:
     # This broker has not registered with a controller yet.
     waits_for_controller: bool = False
     serves_clients: bool = False
-    # Why the set-up of the start is not applied yet.
+    # Why the node has not applied its set-up file yet. Empty if it does not wait for that.
     waits_for_setup: str = ""
     # A broker had no contact with a controller for a whole session timeout. Others may lead its partitions.
     is_isolated: bool = False
@@ -52,8 +52,8 @@ class NodeState:
 class NodeHealth:
     """Finds what is wrong with this node.
 
-    `offline_count` returns how many partitions of the node could not be opened, and `of_replicas` the findings of the
-    others."""
+    `offline_count` returns how many partitions of the node could not be opened. `of_replicas` returns the findings
+    about the replicas that are open."""
 
     def __init__(
         self,

@@ -18,7 +18,7 @@ import msgspec
 
 from millstream.protocol.messages.quorum import DescribeQuorumResponsePartitionData, ReplicaState
 
-# A voter that lacks more entries cannot replace another one at once.
+# A voter that is more entries than this behind the high watermark of the metadata log does not count as available.
 LAG_MAX = 100
 # A voter that has not answered for longer than this has failed. Idle voters of Kafka fetch twice a second.
 SILENCE_MS_MAX = 5_000
@@ -51,7 +51,7 @@ class QuorumState:
         return len(self.available) - self._majority
 
     def survives_without(self, node_ids: Set[int]) -> bool:
-        """Whether the other voters are a majority. These nodes may be unavailable themselves, or no voters."""
+        """Whether the available voters are still a majority without `node_ids`, which may be any nodes."""
         return len(self.available - node_ids) >= self._majority
 
     @property

@@ -35,7 +35,7 @@ class AllTopics:
     async def answer(
         self, slices: Slices, key: Callable[[], Hashable], make: Callable[[], Steps[EncodedTopics]]
     ) -> EncodedTopics:
-        """The kept answer, or a new one from `make`.
+        """Return the cached Metadata response for `key()`, or build and cache one with `make`.
 
         `key` returns everything that the answer depends on, which `make` reads in its first step."""
         found = self._answers.get(key())

@@ -106,7 +106,7 @@ def for_logged_in(handle: Handle) -> Handle:
 
 
 def _too_new(context: RequestContext, response_type: type[Message]) -> object | None:
-    """The response if the controller does not support this version yet, which can happen during an upgrade.
+    """The error response for a forwarded request whose version the controller does not support during an upgrade.
 
     None if the response has no field for an error of the whole request."""
     problem = (

@@ -144,7 +144,8 @@ def find_kind(services: Services, context: RequestContext, operation: Operation,
     if resource_type == ResourceType.TOPIC and services.metadata.image.topic(name) is None:
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name} does not exist")
     if kind.names is _nodes and name not in ("", str(services.node_id)):
-        # The controller can change the settings of all brokers. Only the broker itself can do the rest.
+        # The request names another broker. The controller may alter that broker's settings. But only that broker can
+        # describe them, or describe and alter its loggers.
         if resource_type == ResourceType.BROKER_LOGGER or operation is not Operation.ALTER_CONFIGS:
             problem = f"this is broker {services.node_id}; send requests for broker {name!r} to that broker"
             raise KafkaError(ErrorCode.INVALID_REQUEST, problem)

@@ -51,7 +51,9 @@ class Mutations:
         return accepted, refused
 
     def split_missing(self, names: Sequence[str]) -> Steps[tuple[Sequence[str], list[tuple[str, KafkaError]]]]:
-        """`split` for topics to create automatically. If another node is the controller, it counts them instead."""
+        """Like `split`, for topics to create automatically.
+
+        Only the controller charges the quota for them, so other nodes accept all names."""
         if not self._is_controller:
             return names, []
         return (yield from self.split(names, lambda name: self._num_partitions))

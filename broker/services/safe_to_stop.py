@@ -29,7 +29,7 @@ async def why_not_safe_to_stop(services: Services) -> str:
         return reason
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1000):
-            # The metadata of this node may be older than the failure of another one.
+            # Wait until this node's metadata is current. Otherwise it might not show that another node has failed.
             await services.quorum.barrier()
     except (TimeoutError, KafkaError):
         return "no controller confirms the state of the cluster"

@@ -39,8 +39,8 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# Messages that somebody sends with the console. A form has three bytes for most characters that are no letters or
-# digits, and six for a line break, so a file of 1 MB can have four times as many.
+# The size limit of a request body. It must fit a file of 1 MB that is sent as messages with the console. Form encoding
+# takes three bytes for most special characters and six for a line break, so the body can be four times as large.
 MESSAGE_BYTES_MAX = 4 * 1024 * 1024
 # The first part of the console's paths.
 CONSOLE_PATHS = {
@@ -57,7 +57,7 @@ CONSOLE_PATHS = {
     "topics",
     "transactions",
 }
-# Probes are often a few lines of shell that read until the connection ends.
+# Health checks close the connection, because probes are often shell scripts that read until it ends.
 PROBE_HEADERS = {"Connection": "close"}
 
 
@@ -72,8 +72,9 @@ class Console(Protocol):
 class AdminPort:
     """The HTTP server for health checks, metrics and the console.
 
-    `count_requests` is called for the first request of metrics, so that a node which is never scraped does no work for
-    them. `import_console` returns the console's class, and is called on a thread. `other_processes`: see `Node`."""
+    `count_requests` starts the counting of Kafka requests. It is called at the first scrape of /metrics, so that a node
+    which is never scraped does not count. `import_console` returns the console's class, and is called on a thread.
+    `other_processes` has the admin ports of the other processes of `serve --processes N`, by process number."""
 
     def __init__(
         self,
@@ -154,8 +155,8 @@ class AdminPort:
             raise HttpError(HTTPStatus.FORBIDDEN, "open the console at localhost or at the IP address of this node")
         if request.method == "POST" and not is_same_site(host, request.headers.get("origin")):
             raise HttpError(HTTPStatus.FORBIDDEN, "another site sent this request")
-        # Imported for the first visit, so that a node without visitors does not load it. In a thread, because it takes
-        # longer than clients should wait.
+        # Imported at the first visit, so that a node without visitors does not load the console. On a thread, because
+        # the import would block the event loop.
         new_console = await asyncio.to_thread(self._import_console)
         if self._console is None:
             if not self._services.state.serves_clients:

@@ -49,7 +49,7 @@ class AppendCounts:
         partitions.on_role(self._role_changed)
 
     def total(self, topics: Container[str]) -> Steps[Appended]:
-        """What was appended since the start. One partition in each step. `topics` are those that exist."""
+        """The records and bytes appended since the node started. `topics` are the names of the existing topics."""
         former = self._former
         merge_deleted(former.records, topics)
         merge_deleted(former.bytes, topics)

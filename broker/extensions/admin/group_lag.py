@@ -18,8 +18,8 @@ from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.metadata import RESOURCE_GROUP, MetadataImage
 from millstream.protocol import TopicPartition
 
-# Limit of the partitions without a committed offset, in all groups together. One commit of each group for a topic with
-# many partitions would make them millions.
+# The most partitions without a committed offset that get a lag, in all groups together. There could be millions if many
+# groups each commit one offset in a topic with many partitions.
 UNCOMMITTED_MAX = 200_000
 
 
@@ -53,7 +53,7 @@ class GroupOffsets:
 
 
 def committed_offsets(groups: GroupCoordinator) -> Steps[list[GroupOffsets]]:
-    """The groups that this node coordinates. One group in each step."""
+    """The committed offsets of the groups that this node coordinates. Yields after each group."""
     found = []
     for group, offsets in groups.groups_with_offsets():
         committed = {
@@ -66,7 +66,9 @@ def committed_offsets(groups: GroupCoordinator) -> Steps[list[GroupOffsets]]:
 
 
 def with_uncommitted(groups: Sequence[GroupOffsets], image: MetadataImage) -> Steps[list[GroupOffsets]]:
-    """Adds the partitions without a committed offset. Share groups have them already. One partition in each step."""
+    """The groups, with `uncommitted` filled: the partitions of their topics that have no committed offset.
+
+    Share groups are returned unchanged, because they already have all partitions."""
     found, count = [], 0
     for group in groups:
         if group.is_shared:

@@ -23,7 +23,7 @@ from millstream.protocol import TopicPartition
 if TYPE_CHECKING:
     from millstream.broker.share_partitions import SharePartitionManager
 
-# Partitions of groups that have metrics of their own. A million would make the page 240 MB large.
+# The most (group, partition) pairs that get metrics of their own. It limits the size of /metrics.
 PARTITIONS_MAX = 100_000
 
 
@@ -43,7 +43,8 @@ def measure_lag(
 ) -> Steps[list[GroupLag]]:
     """Compute the lag of groups in records and seconds.
 
-    `since`: the time in milliseconds of the first record at each position. One partition in each step."""
+    `since` has the timestamp in milliseconds of the first record that a group has not committed, by partition and
+    offset."""
     now_ms = time.time() * 1000
     measured = []
     for group in groups:
@@ -90,7 +91,9 @@ def group_families(groups: Sequence[GroupLag], *, has_partitions: bool) -> Itera
 def share_group_families(
     share_partitions: SharePartitionManager, delayed_jobs: Mapping[str, int], topic_names: Callable[[bytes], str]
 ) -> Iterator[str]:
-    """Names of Kafka's ShareGroupMetrics. Kafka counts failures only if a leader has refused dead letters."""
+    """The metrics of share groups, under the names of Kafka's ShareGroupMetrics where Kafka has them.
+
+    Kafka counts a write of dead letters as failed only if a leader has refused it."""
     metrics, counts = "kafka_server_sharegroupmetrics_deadletterqueue", share_partitions.dead_letter_counts
     for name, description, count in (
         ("recordcount_count", "Dead letters that this node has written.", counts.records),
@@ -191,7 +194,7 @@ class LagReader:
         groups = await self._slices.run(with_uncommitted(groups, image))
         wanted = (key for group in groups for key in chain(group.committed, group.uncommitted))
         ends = await end_offsets(wanted, services, self._connect, self._slices)
-        # A leader that has not answered is not asked again.
+        # Skip partitions without an end offset: their leader has just failed to answer, and would delay this again.
         wanted = (key for group in groups for key in group.uncommitted if key in ends)
         starts = await start_offsets(wanted, services, self._connect, self._slices)
         return await self._slices.run(with_starts(groups, starts, image)), ends

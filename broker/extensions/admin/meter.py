@@ -38,7 +38,7 @@ class ApiCounts:
         # By error code. For Fetch, the errors of partitions.
         self.errors: Counter[int] = Counter()
         self.times = Timings()
-        # Brings `of_version` up to date. Call it before reading that.
+        # Adds the requests that the fast path has not counted yet to `of_version`. Call it before reading that list.
         self.settle: Callable[[], None] = lambda: None
 
 
@@ -114,7 +114,7 @@ def kafka_name(api: Api) -> str:
 class MeasuredResponse(PendingResponse):
     """Counts the request when its response is known.
 
-    There is a subclass for each version, because attributes of a class cost a request nothing."""
+    Each API version has a subclass that sets `counts` and `api_version`, so that a request need not set them."""
 
     __slots__ = ("_began",)
 
@@ -129,7 +129,7 @@ class MeasuredResponse(PendingResponse):
         flexible_header: bool,
         request_bytes: int,
     ) -> None:
-        # Without a call of the base class, because the fetch path creates one for each request.
+        # This repeats the base class's `__init__` to save a call, because every fetch request creates an instance.
         self._began = perf_counter()
         self.connection = connection
         self.correlation_id = correlation_id
@@ -189,10 +189,10 @@ class MeasuredFetch(MeasuredResponse):
 
 
 def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
-    """Wrap `begin` so that it counts all requests, and measures some.
+    """Wrap `begin`, the fast path of an API, so that it counts all requests and measures the time of some.
 
-    Hot path: the wrapper is called for almost every produce request. It therefore changes only one number, and counts
-    them later."""
+    Hot path: the wrapper is called for almost every produce request. It therefore only decrements `until_sample`, and
+    adds the requests to `counts` later."""
     # `period - until_sample` requests are not in `of_version` yet.
     period = until_sample = 1
     last_version = 0

@@ -97,7 +97,7 @@ def _reason(content: bytes) -> str:
 
 
 async def _get(port: int, path: str) -> tuple[bool, bytes]:
-    """Whether the answer is positive, and its content. A process that does not answer counts as a negative answer."""
+    """GET `path` from another process. Returns whether the status is 200, and the body. False on no answer."""
     if port < 0:
         return False, json.dumps({"reason": "it is starting, or could not start"}).encode()
     try:

@@ -34,7 +34,7 @@ def _connect(services: Services, node_id: int, client_id: str) -> PeerConnection
 
 
 class OwnNode(PeerConnection):
-    """Passes the requests to their handlers, as those of `session`."""
+    """A connection to this node without a socket: it calls the handlers directly, as the client of `session`."""
 
     def __init__(self, services: Services, session: Session) -> None:
         super().__init__(lambda: None, client_id=session.client_id, loop=asyncio.get_running_loop())

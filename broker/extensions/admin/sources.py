@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 
 class CallRegistry(Protocol):
-    """Returns the JSON of the schema registry for a path and a query. None if there is an error.
+    """Sends a GET request to the schema registry, and returns its JSON. None if there is an error.
 
-    With `body`, it is a POST request or that of `method`, which raises HttpError instead."""
+    With `body`, the request uses `method`, by default POST, and an error raises HttpError instead."""
 
     def __call__(self, path: str, query: str, body: bytes = b"", method: str = "") -> Awaitable[Any]: ...
 

@@ -20,7 +20,7 @@ class Timings:
 
     def __init__(self) -> None:
         self._recent: deque[float] = deque(maxlen=RECENT_MAX)
-        # Adds a duration in seconds. It is the deque's own method, because the fetch path calls it.
+        # Adds a duration in seconds. Binding `deque.append` directly saves a Python call in each fetch request.
         self.add = self._recent.append
 
     def quantiles_ms(self) -> Iterator[tuple[float, float]]:

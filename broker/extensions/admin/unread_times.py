@@ -23,7 +23,8 @@ logger = logging.getLogger(__name__)
 
 # The last version that identifies topics by name.
 FETCH_VERSION = 12
-# Requested from other nodes for one page of metrics. The next page continues, because known times are kept.
+# How many batches and bytes one scrape fetches from other nodes to learn timestamps. The timestamps are cached, so the
+# next scrape goes on with the rest.
 BATCHES_MAX = 200
 BYTES_MAX = 32 * 1024 * 1024
 
@@ -66,7 +67,7 @@ class UnreadTimes:
     def _here(
         self, groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int]
     ) -> Steps[tuple[dict[Position, int], dict[int, set[Position]]]]:
-        """The times that this node knows, and the other positions by leader. One partition in each step."""
+        """Returns the timestamps that this node knows by position, and the positions to ask each leader for."""
         partitions, image = self._services.partitions, self._services.metadata.image
         times: dict[Position, int] = {}
         elsewhere: dict[int, set[Position]] = {}
@@ -102,7 +103,7 @@ def _time_here(image: MetadataImage, replica: Partition, offset: int) -> int | N
 async def _first_batch(peer: PeerConnection, position: Position) -> bytes | memoryview:
     """The batch at `position`. Empty if the leader cannot return it."""
     (topic, index), offset = position
-    # A response always has one whole batch.
+    # A limit of 1 byte is enough, because a leader always returns at least one whole batch.
     partition = FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=1)
     request = FetchRequest(replica_id=CONSUMER, max_bytes=1, topics=[FetchTopic(topic=topic, partitions=[partition])])
     response = await peer.send(request, FetchResponse, version=FETCH_VERSION, timeout_ms=TIMEOUT_MS)

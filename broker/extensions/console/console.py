@@ -97,7 +97,7 @@ class Console:
         wants_json = "application/json" in accepted and "text/html" not in accepted
         path = [_decoded(part) for part in request.path.strip("/").split("/")]
         try:
-            # Assets need no login, because the page that asks for one needs them.
+            # Assets need no login, because the error page that asks for a login uses them, too.
             if path[0] == "assets" and request.method != "POST":
                 return _asset("/".join(path[1:]))
             visitor = await self._gateway.log_in(request)
@@ -118,7 +118,7 @@ class Console:
                 error.status,
                 error.headers,
             )
-        # A page with many long messages takes longer than other clients should wait.
+        # On a thread, because rendering a page with many long messages would block the event loop.
         return await asyncio.to_thread(_json if wants_json else _page, found)
 
     async def _download(self, topic: TopicImage, request: HttpRequest, visitor: Visitor) -> HttpResponse:
@@ -142,7 +142,7 @@ class Console:
         visitor.require(READ_TOPIC, name)
         if self._followers >= FOLLOWERS_MAX:
             raise HttpError(HTTPStatus.SERVICE_UNAVAILABLE, f"{FOLLOWERS_MAX} browsers already follow topics")
-        # A browser that connects again names the last event that it got.
+        # A browser that reconnects sends the id of its last event. That id has the offsets from which to continue.
         reached = request.headers.get("last-event-id")
         query = message_query({**_parameters(request), **({"since": reached} if reached else {})})
 
@@ -180,7 +180,7 @@ class Console:
         # Only messages can have bytes that are not UTF-8.
         errors = "surrogateescape" if path[-1] in ("messages", "lines") else "strict"
         try:
-            # On a thread: a file with messages takes longer than other clients should wait.
+            # On a thread, because parsing a form with a whole file of messages would block the event loop.
             form = await asyncio.to_thread(_form, request.body, errors)
         except UnicodeDecodeError:
             raise HttpError(HTTPStatus.BAD_REQUEST, "the fields must be UTF-8") from None
@@ -200,7 +200,9 @@ def _parameters(request: HttpRequest) -> dict[str, str]:
 
 
 def _decoded(text: str, errors: str = "replace") -> str:
-    """Tools such as curl also send UTF-8 without percent signs. `text` then has one character for each byte."""
+    """Decode percent-encoded UTF-8.
+
+    Tools such as curl also send UTF-8 without percent-encoding. `text` then has one Latin-1 character for each byte."""
     return unquote_to_bytes(text.encode("latin-1")).decode("utf-8", errors)
 
 

@@ -168,7 +168,7 @@ def _numbers(totals: Totals) -> tuple[str, str, str]:
 
 
 def _states(totals: Totals) -> Html | str:
-    """Whether a topic has failed or is stalled, or else the state that all topics have."""
+    """The state to show for a mirror: failed or stalled if any topic is, else the state of all topics or "mixed"."""
     if not totals.states:
         return "no topics yet"
     if FAILED in totals.states:
@@ -186,7 +186,7 @@ def _state(state: str, reason: str = "") -> Html:
 def mirror_page(mirror: MirrorStatus, *, can_change: bool, skip: int = 0) -> Html:
     """The page of one mirror.
 
-    `skip`: how many partitions are on the pages before this one. Those that have failed come first."""
+    `skip`: how many partitions are on the pages before this one. Failed partitions are listed first."""
     totals = mirror.totals or Totals()
     partitions = [(topic, each) for topic in mirror.topics for each in topic.partitions]
     lag, behind, lost = _numbers(totals)

@@ -66,28 +66,30 @@ if TYPE_CHECKING:
 # Pages that read messages at the same time. Others wait.
 READERS_MAX = 4
 SLOW_SYNC_MS = 100
-# Up to so many partitions, the overview is always new.
+# With more partitions than this, the overview is cached for `OVERVIEW_AGE_S`.
 LARGE_CLUSTER = 1_000
 OVERVIEW_AGE_S = 15.0
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What a page shows, and a function that writes the page. `refusal` is an error that people see on the page, where
-    they can correct it. Programs get only the error."""
+    """The data of a page (`views`), and a function that renders it as HTML.
+
+    `refusal` is an error that the HTML page shows, so that the user can correct the input. A request for JSON gets only
+    the error."""
 
     views: Sequence[DataclassInstance]
     page: Callable[[], Html]
     refusal: HttpError | None = None
 
     def content(self) -> dict[str, Any]:
-        """The page as JSON has it."""
+        """The fields of all views in one dictionary, for the JSON response."""
         return {key: value for view in self.views for key, value in dataclasses.asdict(view).items()}
 
 
 @dataclass(frozen=True, slots=True)
 class _Overview:
-    """A cached overview. `ends_s`: until when other visits of the same person may get it."""
+    """A cached overview. It is reused for the user `principal` until the event loop's time `ends_s`."""
 
     principal: str
     ends_s: float
@@ -282,7 +284,7 @@ class Pages:
         return None
 
     async def _overview(self, visitor: Visitor) -> tuple[Overview, HighestLags]:
-        """In a large cluster, several visits get the same numbers, because finding them takes long."""
+        """The totals and the groups with the highest lag. In a large cluster they take long, so they are cached."""
         now_s = asyncio.get_running_loop().time()
         if self._last is None or now_s > self._last.ends_s or visitor.principal != self._last.principal:
             notes: list[str] = []
@@ -348,7 +350,8 @@ class Pages:
         topics = [query["topic"]] if query.get("topic") else sorted({each.topic for each in group.partitions})
         plan = await plan_reset(visitor, group, topics, target, number or 0)
         if reason := unused_field(query, "to", target, TARGETS):
-            # People must correct the form. Scripts may send all fields, so they get the plan with a note.
+            # The time or offset was filled in, but is not used. The HTML page is an error, so that the user corrects
+            # the form. Scripts may send all fields, so the JSON has the plan with a note.
             plan.notes.append(as_sentence(reason))
             return Found([plan], partial(error_page, reason, ("groups", name, "reset"), HTTPStatus.BAD_REQUEST))
         return Found([plan], partial(reset_page, plan, group))

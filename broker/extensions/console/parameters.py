@@ -72,9 +72,10 @@ def milliseconds(parameters: Parameters, name: str) -> int | None:
 
 
 def unused_field(parameters: Parameters, select: str, chosen: str, choices: Mapping[Choice, str]) -> str | None:
-    """Why `time` or `offset` does not count although it is filled. None if there is no such field.
+    """An error message if the form's field `time` or `offset` is filled in, but would be ignored. Otherwise None.
 
-    Each of them only counts with the choice of the same name. `choices` are the texts of the list `select`."""
+    Each of the two fields is only used if `chosen` is its name. `select` is the name of the drop-down list in which the
+    user chose, and `choices` has the labels of its options."""
     texts = {str(choice): text for choice, text in choices.items()}
     for name in ("time", "offset"):
         if name != chosen and parameters.get(name, "").strip():
@@ -86,7 +87,7 @@ def unused_field(parameters: Parameters, select: str, chosen: str, choices: Mapp
 
 
 def pairs_of(parameters: Parameters, name: str, separator: str) -> list[tuple[str, str]]:
-    """The pairs of a field that has one in each line, with all their spaces."""
+    """Parse a form field with a key, `separator` and a value in each line. Spaces are kept."""
     pairs = []
     for line in re.split(r"\r?\n", parameters.get(name, "")):
         key, found, value = line.partition(separator)

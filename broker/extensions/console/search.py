@@ -42,7 +42,9 @@ class Matches:
 
 
 async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
-    """What the visitor may see, and has these letters in its name in this order."""
+    """Find the topics, groups and other resources whose names contain the letters of `text` in that order.
+
+    The result has only resources that the visitor may see."""
     text = text[:TEXT_CHARACTERS_MAX]
     if not text.strip():
         return Matches([], [])
@@ -110,9 +112,13 @@ async def search(visitor: Visitor, text: str, slices: Slices) -> Matches:
 
 
 def _best(names: Iterable[str], text: str) -> Steps[list[str]]:
-    """Names that begin with the text come first, then those with a word that does, then those that contain it.
+    """The `MATCHES_PER_KIND` names that match `text` best.
 
-    Phones add a space after a word. So names without the spaces around the text are found, too, after the others."""
+    Names that begin with the text come first, then names with a word that begins with it, then names that contain it,
+    and then names that only have its letters in order.
+
+    Phone keyboards add a space after a word. So names that match only without such spaces are found too, but come
+    last."""
     typed = text.lower()
     wanted = typed.strip()
     word = re.compile(rf"[^a-z0-9]{re.escape(wanted)}")
@@ -128,7 +134,7 @@ def _best(names: Iterable[str], text: str) -> Steps[list[str]]:
 
 
 def _has_letters(name: str, wanted: str) -> bool:
-    """Whether the name has these letters in this order. A regular expression could take for ever."""
+    """Whether `wanted` is a subsequence of `name`. A regular expression for this could backtrack for very long."""
     position = 0
     for letter in wanted:
         position = name.find(letter, position) + 1

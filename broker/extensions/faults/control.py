@@ -36,7 +36,8 @@ class FaultControl:
     """The fault rules of a node, and the HTTP server that changes them.
 
     All nodes of a cluster share `directory`. It contains the rules, and a file `node-ID` with each node's address.
-    `actions` are run by a POST request to their name. `pass_queue_time` gets ms.
+    `actions` are run by a POST request to their name. `pass_queue_time` is called for POST /queue-time/MS, with the
+    milliseconds that share groups should treat as passed.
     """
 
     def __init__(self, directory: str, node_id: int, actions: Actions, pass_queue_time: Callable[[int], None]) -> None:

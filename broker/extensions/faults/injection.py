@@ -82,9 +82,9 @@ class Faults:
         return self._apply(rule_id, rule, api, services, context, request)
 
     def _without_session(self, request: Any) -> FetchResponse | None:
-        """Let the client name all its partitions in every Fetch request, so that rules for topics can match.
+        """Turn off fetch sessions (KIP-227). Returns an error response for an incremental fetch, and otherwise None.
 
-        In a session, a request names only what has changed (KIP-227)."""
+        An incremental fetch names only the partitions that have changed, so rules for topics could not match it."""
         if request.session_epoch > FULL:
             return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND)
         request.session_epoch = SESSIONLESS

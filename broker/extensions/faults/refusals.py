@@ -14,7 +14,8 @@ from millstream.protocol.fields import ArrayOf, Schema, StructOf
 from millstream.protocol.schema import Struct
 
 ERROR_FIELDS = ("error_code", "partition_error_code")
-# The fields that identify an element, such as a topic. Each tuple has the names that messages use for one such field.
+# The fields that identify an element of a request or response, such as a topic or a partition. Each inner tuple has the
+# different names that Kafka's messages use for such a field.
 TEXTS = (
     ("name", "topic", "group_id", "key", "transactional_id", "user", "feature"),
     ("resource_name",),

@@ -121,7 +121,8 @@ class _Comparison:
         if field.has_default:
             return []
         if field.type.kind == "enum" and field.type.default is not None:
-            # As in Java, which compares the enum with the whole record. This is always a mismatch.
+            # The writer lacks the field. Java then compares the enum with the writer's whole record, which always
+            # reports a mismatch. Do the same, to give the same message.
             return self.compare(field.type, writer, (*path, "type"))
         return [AvroProblem("READER_FIELD_MISSING_DEFAULT_VALUE", path, field.name)]
 

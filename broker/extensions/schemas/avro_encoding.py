@@ -70,7 +70,9 @@ def encode_avro(schema: AvroType, value: Any) -> bytes:
 
 
 def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
-    """Whether a value of the `former` schema keeps its named types and its digits. It must fit both schemas."""
+    """Whether `schema` writes `value` with the same named types as `former`, and rounds its numbers no more.
+
+    `value` must be valid for both schemas."""
     former, content = _write_union(bytearray(), former, value, "") if former.branches else (former, value)
     schema, value = _write_union(bytearray(), schema, value, "") if schema.branches else (schema, value)
     # As for Avro's readers, the namespace does not count.
@@ -151,7 +153,7 @@ def _write_record(out: bytearray, schema: AvroType, value: dict[str, Any], place
 
 
 def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> tuple[AvroType, Any]:
-    """Returns the branch, and the value without the name of the branch."""
+    """Append the value of a union to `out`. Returns the chosen branch, and the value without the branch's name."""
     if (typed := _typed_branch(schema, value)) is not None:
         out += encode_varint(typed)
         _write(out, schema.branches[typed], value["value"], place)
@@ -180,7 +182,9 @@ def _write_union(out: bytearray, schema: AvroType, value: Any, place: str) -> tu
 
 
 def in_union(schema: AvroType, index: int, value: Any) -> Any:
-    """The shortest form of a value that is written as this branch of the union."""
+    """The shortest JSON for `value` that the encoder writes as branch `index` of the union `schema`.
+
+    That is the plain value, `{name: value}` or `{"@type": name, "value": value}`."""
     if _typed_branch(schema, value) is None:
         order = _branches_to_try(schema, value)
         if not any(_may_fit(schema.branches[other], value) for other in order[: order.index(index)]):

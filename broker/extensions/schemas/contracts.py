@@ -14,7 +14,7 @@ import msgspec
 
 from millstream.broker.extensions.schemas.errors import invalid_rules
 
-# The number of the version, in the metadata of some schemas.
+# The property in a schema's metadata that can hold its version number.
 VERSION_PROPERTY = "confluent:version"
 NAME_LENGTH_MAX = 256
 _NAME = re.compile(r"[^\W\d][\w-]*")

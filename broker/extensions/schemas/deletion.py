@@ -83,9 +83,9 @@ def delete_context(state: RegistryState, context: str) -> Outcome:
 
 
 def _removals(state: RegistryState, schemas: Sequence[StoredSchema]) -> list[RegistryRecord]:
-    """Records that remove schemas, but keep the highest id.
+    """The records that delete `schemas` permanently, and one that preserves the highest id if they have it.
 
-    If compaction removed all traces of an id, a new schema could get it."""
+    Without that record, compaction could remove all traces of the id, and a new schema could get it again."""
     context = context_of(schemas[0].subject)
     highest = state.highest_ids[context]
     written = [records.removal_record(each) for each in schemas]

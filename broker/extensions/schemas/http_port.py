@@ -100,7 +100,9 @@ class RegistryPort:
         return HttpResponse(answered.content, media_type, HTTPStatus(answered.status))
 
     def _may_be_copied(self, request: RegistryRequest) -> bool:
-        """Whether this looks up a schema id in a cluster with mirrors, which may copy records before their schema."""
+        """Whether the request looks up a schema id, and this cluster mirrors another one.
+
+        A mirror may copy records before their schema, so an unknown id may still be copied from the source cluster."""
         return (
             request.method == "GET"
             and request.segments[:2] == ["schemas", "ids"]

@@ -182,7 +182,7 @@ def _objects(comparison: _Comparison, old: JsonType, new: JsonType) -> list[Json
 
 
 def _required(old: Mapping[str, Any], new: Mapping[str, Any]) -> list[JsonProblem]:
-    """Properties that both schemas have, and that only the new one requires. A default value makes up for it."""
+    """A problem for each property that both schemas have and only the new one requires, unless it has a default."""
     before, now = old.get("properties", {}), new.get("properties", {})
     return [
         ("REQUIRED_ATTRIBUTE_ADDED", f"required/{name}")
@@ -223,14 +223,15 @@ def _content_for(node: Mapping[str, Any], name: str) -> Any:
         if _matches(pattern, name):
             return content
     additional = node.get("additionalProperties", node.get("unevaluatedProperties", True))
-    # As in Confluent's registry: with patterns, an object is never completely open.
+    # As in Confluent's registry, an object with `patternProperties` counts as refusing other names, unless it has a
+    # schema that restricts their values.
     return False if patterns and additional in (True, {}) else True if additional == {} else additional
 
 
 def _matches(pattern: str, name: str) -> bool:
     check_pattern_size(pattern)
     try:
-        # `concurrent` lets the event loop run meanwhile.
+        # `concurrent` releases the GIL, so that the event loop runs during the match.
         return regex.search(pattern, name, timeout=MATCHING_TIMEOUT_S, concurrent=True) is not None
     except regex.error:
         return False

@@ -77,7 +77,9 @@ def _find(address: str, scope: Any) -> tuple[Any, Any]:
 
 
 def _entered_document(found: Any) -> Any:
-    """The scope inside a document. If it was found by its own `$id`, this is not added to its address again."""
+    """The resolver for references inside a document that a lookup has `found`.
+
+    If the document was found by its own `$id`, that `$id` is not applied to the base address a second time."""
     inside = entered(found.contents, found.resolver)
     try:
         inside.lookup("")

@@ -41,7 +41,7 @@ class JsonType:
 
     `kind` is any, never, enum, const, not, combined, or a type of JSON. `node` has the keywords.
 
-    `type` is the value of `type`, which is `integer` for some numbers.
+    `type` is the value of the keyword `type`. For `integer`, it differs from `kind`, which is then `number`.
 
     `parts` are the schemas that a combination consists of, and `criterion` is allOf, anyOf or oneOf.
     """

@@ -148,7 +148,7 @@ def field_numbers(text: str) -> list[tuple[str, str]]:
 
 
 def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str]) -> list[str]:
-    """Why the reader cannot read all data of the writer. `names` are what the messages call both schemas."""
+    """Messages that say why `reader` cannot read all data of `writer`. `names` are their labels for the schemas."""
     if reader.type != writer.type:
         return ["Incompatible because of different schema type"]
     found: list[tuple[str, str]]

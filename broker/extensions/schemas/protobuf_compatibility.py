@@ -83,7 +83,7 @@ class _Types:
 class _Comparison:
     old: _Types
     new: _Types
-    # Pairs of imported messages that are compatible, or are being compared: recursion is compatible.
+    # Pairs of imported messages that are compatible or still being compared. So a recursive use counts as compatible.
     passed: set[tuple[str, str]] = field(default_factory=set)
     count: int = 0
 

@@ -85,9 +85,9 @@ def parse_protobuf(text: str, references: Mapping[str, str]) -> ProtobufSchema:
 
 
 def _with_meta(text: str) -> str:
-    """The text with an import of Confluent's options, if it lacks one.
+    """The text with an import of confluent/meta.proto, if it uses Confluent's options without importing them.
 
-    It comes last, so that errors keep their line numbers."""
+    The import is added at the end, so that protoc's errors have the original line numbers."""
     is_needed = _META_OPTION.search(text) and not _META_IMPORT.search(text)
     return f'{text}\nimport "confluent/meta.proto";\n' if is_needed else text
 

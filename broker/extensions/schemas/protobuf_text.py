@@ -25,7 +25,7 @@ _GROUP, _STRING, _BYTES = (
     FieldDescriptorProto.TYPE_STRING,
     FieldDescriptorProto.TYPE_BYTES,
 )
-# The highest field number is written as `max`.
+# The highest field number and the highest enum value. At the end of a range, they are written as `max`.
 _MESSAGE_MAX, _ENUM_MAX = 536_870_911, 2_147_483_647
 
 
@@ -61,7 +61,7 @@ def text_of_descriptor(file: Any) -> str:
 
 
 def _message(message: Any, syntax: str, *, name: str = "") -> Iterator[str]:
-    """The lines of a message definition. `name` replaces the first line, for a group."""
+    """The lines of a message definition. For a proto2 group, `name` is the line that replaces `message NAME {`."""
     entries = {each.name: each for each in message.nested_type if each.options.map_entry}
     groups = {each.type_name.rpartition(".")[2] for each in message.field if each.type == _GROUP}
     yield name or f"message {message.name} {{"
@@ -155,7 +155,8 @@ def _extensions(fields: Iterable[Any], syntax: str) -> Iterator[str]:
 def _reserved(ranges: Iterable[Any], names: Iterable[str], highest: int, *, last: int) -> Iterator[str]:
     """The `reserved` statements of a message or enum.
 
-    `last` is the distance from the end of a range to its last number, which differs for messages and enums."""
+    `last` is added to the `end` of a range to get its last number: `end` is exclusive for messages, but not for
+    enums."""
     for each in ranges:
         yield f"reserved {_range(each.start, each.end + last, highest)};"
     for name in names:

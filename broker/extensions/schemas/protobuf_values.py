@@ -39,7 +39,7 @@ _LIMITED = frozenset({"google.protobuf.Timestamp", "google.protobuf.Duration", "
 # writing try the forms in this order.
 _FORMS = (frozenset[str](), _ANY, _LIMITED, _ANY | _LIMITED)
 _JSON_ERRORS = (json_format.Error, DecodeError, TypeError, ValueError, OverflowError)
-# The largest float as the mapping prints it. That is a little too large for the same package to read it as a number.
+# The largest 32-bit float as `json_format` prints it. It is rounded up, so `json_format` refuses to read it back.
 _FLOAT_MAX = 3.4028235e38
 
 # The path to a message type: the index of a top-level message in the file, then one index for each level of nesting.
@@ -49,9 +49,10 @@ Place = tuple[int, ...]
 class _Message(NamedTuple):
     """One message type of a schema.
 
-    `names` are all that JSON can use for its fields. `printed` are the fields that its JSON always has.
+    `names` are all names that JSON may use for the message's fields. `printed` are the fields that its JSON always has.
 
-    The entry of a map counts for `place`, as in a descriptor. It does not for `place_in_text`, as in a .proto file."""
+    `place` and `place_in_text` are paths of indexes to the message. `place` also counts the nested messages that protoc
+    generates for maps, as a descriptor does. `place_in_text` does not, as in a .proto file."""
 
     name: str
     place: Place
@@ -80,7 +81,7 @@ class ProtobufValues:
         self._by_place_in_text = {each.place_in_text: each for each in self._messages}
 
     def read(self, payload: bytes) -> tuple[Any, bool]:
-        """The value for JSON, and whether it has all fields of the data. Raises ValueError."""
+        """Decode a payload. Returns its JSON value, and False if the schema lacks some fields. Raises ValueError."""
         message, data = self._message_at(payload)
         for form in _FORMS:
             try:
@@ -191,14 +192,14 @@ class ProtobufValues:
             if "google/protobuf/any.proto" in self._files:
                 for name in _IN_ANY:
                     if name not in self._files:
-                        with suppress(TypeError):  # the schema has these types in another file
+                        with suppress(TypeError):  # another file of the schema already defines these types
                             pool.Add(_built_in(name))
             self._pools[form] = pool
         return self._pools[form]
 
 
 def _files_of(text: str, references: Mapping[str, str]) -> tuple[dict[str, Any], Any]:
-    """The descriptors by name, each one after its imports. Also that of the schema itself."""
+    """Returns the descriptors of all files by name, each after its imports, and the schema's own descriptor."""
     main = decode_descriptor(text)
     if main is None:
         compiled = parse_protobuf(text, references)
@@ -234,7 +235,9 @@ def _built_in(name: str) -> Any:
 
 
 def _with_ordinary(file: Any, form: frozenset[str]) -> Any:
-    """A copy in which these types have other names, so that the JSON mapping does not know them."""
+    """A copy of a file's descriptor in which the well-known types in `form` are renamed.
+
+    Protobuf's JSON mapping then treats them as ordinary messages."""
     copy = FileDescriptorProto.FromString(file.SerializeToString())
     for message in copy.message_type:
         message.name = _renamed(f"{copy.package}.{message.name}", form).rpartition(".")[2]

@@ -85,7 +85,7 @@ def line_parser(
 
 
 def _has_text_values(encoders: Encoders) -> bool:
-    """Whether a blank line is a value."""
+    """Whether values are plain text, without a schema or with one for strings. Only then is a blank line a value."""
     return encoders.value is None or encoders.value.is_for_text
 
 
@@ -186,7 +186,9 @@ def _side(
 
 
 def _is_undecoded(value: Any, headers: list[Header], side: Side) -> bool:
-    """Whether these are the bytes of data with a schema, which `consume` prints as text if they are UTF-8."""
+    """Whether a key or value in a JSON line is raw data that names a schema, and not decoded JSON.
+
+    `millstream consume` prints data that it has not decoded as text, if the bytes are valid UTF-8."""
     return isinstance(value, str) and framed(value.encode("utf-8", "replace"), headers, side) is not None
 
 

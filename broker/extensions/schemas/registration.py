@@ -144,7 +144,9 @@ def _find(
 
 
 def _fits(requested: StoredSchema, stored: StoredSchema) -> bool:
-    """Whether everything but the text is the same. One of them may lack the references or the version property."""
+    """Whether two schemas have the same references, metadata and rules. Their texts are not compared.
+
+    `requested` may leave out the references, and either schema may lack the property `confluent:version`."""
     metadata, number = requested.metadata, str(stored.version)
     if version_property(metadata) is None and version_property(stored.metadata) is not None:
         metadata = with_version(metadata, stored.version)
@@ -239,7 +241,7 @@ def _refers_to(referrer: StoredSchema, reference: records.Reference, schema: Sto
 def check(
     state: RegistryState, subject: str, requested: StoredSchema, previous: Sequence[StoredSchema], *, normalize: bool
 ) -> list[str]:
-    """Why the schema is not compatible with `previous` versions, at the level of the subject."""
+    """Messages that say why `requested` is incompatible with `previous`, under the subject's compatibility level."""
     if not requested.text.strip():
         raise invalid_schema("Empty schema")
     normalize = normalize or bool(state.config_for(subject).get("normalize"))

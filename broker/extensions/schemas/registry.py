@@ -50,7 +50,7 @@ COMMIT_TIMEOUT_MS = 5_000
 ANSWER_TIMEOUT_S = 20.0
 # The timeout of a request that is forwarded to the leader. It is longer than the slowest schema takes to check.
 FORWARD_TIMEOUT_MS = 30_000
-# A schema of this size takes longer than a few milliseconds to check.
+# A request with a larger body counts as large: checking its schema takes longer than a few milliseconds.
 LARGE_BODY_BYTES = 32 * 1024
 # How often a change with a large schema is computed before other changes have to wait for it.
 LARGE_ATTEMPTS = 3
@@ -221,7 +221,9 @@ class SchemaRegistry:
             return await self._compute_with_copy(request)
 
     async def _ask(self, compute: Callable[[RegistryState], T]) -> T:
-        """Returns the result when the current state is committed. Raises _Unanswered if this node does not lead."""
+        """Run `compute` on the registry's state, and return the result once the records of that state are committed.
+
+        Raises _Unanswered if this node does not lead `_schemas`."""
         try:
             answered: T = await self._runtime.ask(
                 0, lambda state, decision, reply: decision.reply(reply, compute(state))

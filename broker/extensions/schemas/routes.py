@@ -105,7 +105,7 @@ def answer(state: RegistryState, request: RegistryRequest) -> Outcome:
 
 
 def _methods(segments: list[str]) -> set[str]:
-    """What an address can be used for. Empty for an unknown one."""
+    """The HTTP methods that a path allows. Empty for an unknown path."""
     match segments:
         case []:
             return {"GET", "POST"}
@@ -333,7 +333,7 @@ def _with_references(call: _Call, schema: StoredSchema) -> StoredSchema:
 
 
 def _has_rule(schema: StoredSchema, kind: str) -> bool:
-    """Whether the schema has a rule of this type. Every schema has one of the type ""."""
+    """Whether the schema has a rule of the type `kind`. Always true if `kind` is empty."""
     rules = [rule for group in (schema.rule_set or {}).values() for rule in group or ()]
     return not kind or any(rule.get("type") == kind for rule in rules)
 
@@ -452,7 +452,7 @@ def _with_id(state: RegistryState, schema_id: int, subject: str) -> list[StoredS
 
 
 def _compatibility(call: _Call, subject: str, version: str | None = None) -> dict[str, Any]:
-    """Compare with one version, or with those that the level of the subject needs."""
+    """Check the request's schema against `version`, or else against the versions that the subject's level needs."""
     previous = call.state.versions(subject)
     if version is not None:
         number = _version_number(version)

@@ -22,7 +22,8 @@ from millstream.broker.extensions.schemas.value_schemas import AskRegistry, Valu
 SCHEMAS_MAX = 500
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
-# One reason is only reported for so many schemas, because data without schemas can seem to name thousands.
+# For how many schemas the same reason for a failed decoding is reported. Data without a schema can seem to name
+# thousands of schema ids.
 SCHEMAS_PER_REASON_MAX = 3
 REASONS_MAX = 100
 # The modules with which values of a type are decoded.
@@ -53,7 +54,7 @@ class Decoder:
         self._decode: Decode | None = None
 
     def read(self, payload: bytes) -> Reading:
-        """Decode one value. Raises ValueError, whose text continues "Values are not decoded: "."""
+        """Decode one value. Raises ValueError, whose message is written to follow "Values are not decoded: "."""
         if self._decode is None and self.problem is None:
             try:
                 self._decode = _decoder_of(self.schema)
@@ -148,7 +149,7 @@ def decode(data: Framed, side: Side, schemas: Schemas) -> Outcome:
 
 
 class Reasons:
-    """Remembers the notes about values, so that each one is given once."""
+    """Remembers which notes about undecodable values were reported, so that none is reported twice."""
 
     def __init__(self) -> None:
         self._given: dict[str, set[str]] = {}

@@ -24,7 +24,7 @@ _MODULES = {"JSON": ("jsonschema",), "PROTOBUF": ("google.protobuf", "grpc_tools
 
 
 class Encoded(NamedTuple):
-    """An encoded value. `place` is that of a Protobuf message in its schema, and empty for the other types."""
+    """An encoded value. For Protobuf, `place` has the encoded indexes of its message type. Otherwise it is empty."""
 
     schema: ValueSchema
     place: bytes
@@ -41,9 +41,11 @@ class Encoded(NamedTuple):
 class _Format(NamedTuple):
     """How the values of one schema are written.
 
-    `write` returns the place and the data, or raises ValueError. `is_for_text`: a value can be a text alone.
+    `write` returns `place` and `data` of an `Encoded`, or raises ValueError. `is_for_text`: the schema accepts a plain
+    string as a value.
 
-    `keeps_type` gets the `parsed` of another schema, and a value that fits both. It tells if the type is the same."""
+    `keeps_type` gets the `parsed` of another schema, and a value that fits both schemas. It returns whether both write
+    the value as the same type."""
 
     write: Callable[[Any], tuple[bytes, bytes]]
     is_for_text: bool = False
@@ -54,7 +56,7 @@ class _Format(NamedTuple):
 class Encoder:
     """Writes values with one schema. `find_version` looks up another version by its id, see `encode`.
 
-    Takes long for a large schema. Raises ValueError if the schema cannot be used."""
+    The constructor takes long for a large schema, and raises ValueError if the schema cannot be used."""
 
     def __init__(self, schema: ValueSchema, find_version: Callable[[int], ValueSchema | None] | None = None) -> None:
         require_packages(schema.type, _MODULES)

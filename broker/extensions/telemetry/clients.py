@@ -20,8 +20,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.telemetry import PushTelemetryRequest
 from millstream.protocol.records import Compression
 
-# Above this many clients, the node forgets the client that was silent for the longest time. It may then send metrics
-# too early once.
+# Above this many clients, the node forgets the client that was silent for the longest time. That client can then push
+# once before its interval is over.
 CLIENTS_MAX = 16_384
 # These ids have a meaning of their own in Kafka.
 RESERVED_IDS = (bytes(16), bytes(15) + b"\x01")

@@ -115,7 +115,8 @@ async def change_user(visitor: Visitor, form: Form) -> None:
 
 async def delete_user(visitor: Visitor, form: Form) -> None:
     name = required(form, "name")
-    if "confirm" in form:  # the page has this field, and scripts need not send it
+    # The console's form always has the field `confirm`. Scripts may leave it out, and then need no confirmation.
+    if "confirm" in form:
         require_name(form, name)
     described = await visitor.call(DescribeUserScramCredentialsRequest(users=None))
     deletions = [

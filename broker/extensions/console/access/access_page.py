@@ -164,7 +164,7 @@ def _permission_creation() -> Html:
 
 
 def acl_page(view: AclDetails, *, can_change: bool) -> Html:
-    """An entry: what is lost without it, and the forms that change and delete it."""
+    """The page of one ACL: what changes if it is deleted, and the forms that change and delete it."""
     acl = view.acl
     fields = hidden_fields(_fields(acl))
     return page(

@@ -22,7 +22,7 @@ from millstream.broker.security import (
 
 TOPICS_EXAMINED_MAX = 1000
 NAMES_SHOWN = 5
-# Stands for the names that begin with a prefix, and have no entry of their own.
+# Appended to the prefix of an ACL, this makes a sample name that matches the prefix, and has no ACL of its own.
 _ANY_END = "\uffff"
 _EVERYBODY = "User:*"
 _OPERATIONS = {
@@ -33,7 +33,7 @@ _OPERATIONS = {
 
 
 def changes_without(acl: Acl, before: Authorizer, after: Authorizer, topics: Iterable[str]) -> list[str]:
-    """Sentences about everything that people may no longer do, or may do then.
+    """Sentences that say which permissions users lose or gain if `acl` is deleted.
 
     `before` has all entries, and `after` lacks `acl`. `topics` are those that exist."""
     names: Collection[str] = ()
@@ -44,7 +44,7 @@ def changes_without(acl: Acl, before: Authorizer, after: Authorizer, topics: Ite
     host = _address(acl.host)
     sentences = []
     for principal in dict.fromkeys((acl.principal, _EVERYBODY)):
-        # By what changes: the operations that are lost, and those that become possible.
+        # The resource names, grouped by (operations that are lost, operations that become allowed).
         changed: dict[tuple[tuple[Operation, ...], tuple[Operation, ...]], list[str]] = {}
         for name in samples:
             lost, gained = [], []

@@ -90,13 +90,13 @@ def verb(operation: Operation) -> str:
 
 
 def where(acl: Acl) -> str:
-    """The resources of the entry."""
+    """The part of an ACL's sentence that names its resources, such as `orders*` or `every topic`."""
     if acl.resource is Resource.CLUSTER and (acl.name, acl.pattern) == (CLUSTER_NAME, PatternType.LITERAL):
         return THE_CLUSTER
     kind = _KINDS.get(acl.resource, "cluster")
     if acl.pattern is PatternType.LITERAL and acl.name == _WILDCARD:
         return f"every {kind}"
-    # The full stop of a sentence could end a name, but not a prefix.
+    # A name that ends with "." is quoted, because the dot could be a full stop. A prefix ends with `*`, so it is not.
     name = f"{_quoted(acl.name, ends='')}*" if acl.pattern is PatternType.PREFIXED else _quoted(acl.name)
     return name if acl.resource is Resource.TOPIC and name not in _AMBIGUOUS else f"{kind} {name}"
 
@@ -168,7 +168,7 @@ def _resource(kind: str) -> Resource:
 
 
 def _quoted(name: str, ends: str = ".") -> str:
-    """In quotation marks if the name would otherwise end early or mean something else."""
+    """The name as a sentence has it: quoted if it is empty, contains a space, `"` or `*`, or ends with `ends`."""
     is_plain = re.fullmatch(r'[^\s"*]+', name) and not (ends and name.endswith(ends))
     return name if is_plain else json.dumps(name, ensure_ascii=False)
 

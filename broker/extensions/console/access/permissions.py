@@ -53,7 +53,7 @@ class AclView:
 
 @dataclass(frozen=True, slots=True)
 class AclDetails:
-    """One entry, and sentences about what changes without it. There may be none."""
+    """One ACL, and sentences about what changes if it is deleted. `changes` is empty if nothing does."""
 
     acl: AclView
     changes: list[str]
@@ -61,7 +61,7 @@ class AclDetails:
 
 async def all_acls(visitor: Visitor) -> list[AclView]:
     response = await visitor.call(describe_request(EVERYTHING))
-    # Thousands of sentences take longer than clients should wait.
+    # On a thread, because writing a sentence for each of thousands of ACLs would block the event loop.
     return await asyncio.to_thread(
         lambda: [_acl_view(_acl(acl, found)) for found in response.resources for acl in found.acls]
     )
@@ -109,7 +109,9 @@ async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
 
 
 def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]:
-    """Who may read and write the topic, as sentences. None if the visitor may not see it, or if nothing is checked."""
+    """The ACLs about reading and writing the topic, as sentences.
+
+    None if the cluster has no authorizer, or if the visitor may not describe the cluster."""
     if not visitor.view.has_authorizer or not visitor.may(DESCRIBE_CLUSTER):
         return None
     affecting = AclFilter(resource=Resource.TOPIC, pattern=MATCH, name=name)
@@ -122,7 +124,9 @@ def permissions_of_topic(visitor: Visitor, name: str) -> Steps[list[str] | None]
 
 
 async def create_acl(visitor: Visitor, form: Form) -> None:
-    """Create an ACL from a form. Spaces are only removed where no name can have them."""
+    """Create an ACL from a form.
+
+    The fields are stripped of spaces, except where a space can belong to the name of a user, group or the like."""
     fields = {name: text.strip() for name, text in form.items()}
     fields["principal"] = form.get("principal", "").lstrip()
     if fields.get("resource") not in (word_of(Resource.TOPIC), word_of(Resource.CLUSTER)):
@@ -135,7 +139,9 @@ async def delete_acl(visitor: Visitor, form: Form) -> None:
 
 
 async def change_permission(visitor: Visitor, form: Form) -> None:
-    """Create the entries of `sentence`. If the fields of an entry are given, too, they replace it."""
+    """Create the ACLs that the field `sentence` describes, such as "alice may read orders".
+
+    If the form also has the fields of an existing ACL, the new ACLs replace that one."""
     try:
         acls = acls_of(form.get("sentence", ""))
         for acl in acls:

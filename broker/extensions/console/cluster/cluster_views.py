@@ -86,8 +86,10 @@ class SettingView:
 
 @dataclass(slots=True)
 class DuplicateProgress:
-    """A topic that gets the messages of `source`. `done` and `total` count offsets, and `messages` what was written.
-    `error` says why the duplicate is incomplete."""
+    """The progress of copying the messages of the topic `source` to a new topic, its duplicate.
+
+    `done` and `total` count offsets of `source`, and `messages` counts the messages that were written. `error` says why
+    the duplicate is incomplete."""
 
     source: str
     done: int = 0
@@ -102,8 +104,8 @@ class TopicDetails:
     """What the page of a topic shows.
 
     It has the first `PARTITIONS_MAX` partitions, and no settings if the visitor may not see them. `permissions` say who
-    may read and write the topic. They are None if nothing is checked, or if the visitor may not see them. `copying` is
-    set if it is a duplicate that this node fills."""
+    may read and write the topic. They are None without an authorizer, or if the visitor may not see them. `copying` is
+    set if this node copies the messages of another topic to this one."""
 
     summary: TopicRow
     partitions: list[PartitionView]
@@ -147,7 +149,9 @@ def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[To
 
 
 def _largest(topics: list[TopicImage], logs: PartitionLogs, query: TopicQuery) -> Steps[list[TopicImage]]:
-    """The first topics by records or size. Making a row for each topic would take much longer."""
+    """The topics that the list shows when it is sorted by records or size.
+
+    They are chosen before the rows are built, because building a row for every topic would take much longer."""
     sign = -1 if query.is_descending else 1
     by_size = query.sort == "size"
     totals = []

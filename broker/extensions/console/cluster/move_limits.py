@@ -42,7 +42,7 @@ def moving_partitions(image: MetadataImage) -> Steps[list[Move]]:
 
 
 def present_limit(image: MetadataImage) -> int | None:
-    """How many bytes per second the slowest node copies at most. None without a limit."""
+    """The lowest replication throttle of all brokers, in bytes per second. None if no broker has one."""
     rates = [image.broker_configs(node).get(name) for node in image.brokers for name in THROTTLED_RATES]
     return min([int(rate) for rate in rates if rate], default=None)
 
@@ -57,7 +57,9 @@ class MoveLimits:
             self._removal.cancel()
 
     async def set(self, visitor: Visitor, moves: Sequence[Move], bytes_per_second: int) -> None:
-        """Limit these moves. Call `remove_at_the_end` when they have begun, also if this fails. Raises HttpError."""
+        """Throttle the replication of `moves`. Raises HttpError.
+
+        Call `remove_at_the_end` after starting the moves. Also call it if this method fails."""
         self.stop()
         settings = throttle_settings(moves, visitor.view.active_nodes(), bytes_per_second)
         await _alter(visitor, {resource: Alterations(set=values) for resource, values in settings.items()})

@@ -65,7 +65,7 @@ class RunningMoves:
 
 @dataclass(slots=True)
 class MovePlan:
-    """What moves, before anything does. `total` also counts the moves that are left for another plan."""
+    """The preview of partition moves. `total` also counts the moves beyond `MOVES_MAX`, which need another plan."""
 
     moves: list[Move]
     total: int

@@ -44,9 +44,9 @@ from millstream.protocol.messages.replicas import DescribeLogDirsRequest, Descri
 
 DESCRIBE_CONFIGS_VERSION = 4
 PARTITIONS_SHOWN = 50
-# The size as a negative number, so that the largest one is the first of a heap. The topic, and the partition.
+# A replica as (negated size in bytes, topic, partition). The negation puts the largest replica first in a heap.
 _Stored = tuple[int, str, int]
-# For whom a setting is changed.
+# The values of the form field `for`: whether a setting is changed for one node or for all nodes.
 THIS_NODE, ALL_NODES = "node", "all"
 
 
@@ -123,9 +123,9 @@ async def node_details(visitor: Visitor, node: NodeView, slices: Slices) -> Node
 
 
 def _stored_here(view: NodeDetails, visitor: Visitor) -> Steps[list[_Stored]]:
-    """The sizes of the replicas on this node, like `_stored_there`.
+    """The sizes of the replicas on this node. Also sets the directory and the disk in `view`.
 
-    It needs no response, and so takes a third of the time."""
+    Unlike `_stored_there`, it reads them from memory, which is faster than building a DescribeLogDirs response."""
     view.directory, replicas = visitor.view.replicas_here()
     space = disk_space(view.directory)
     view.node = with_disk(view.node, space.total_bytes, space.usable_bytes)

@@ -26,12 +26,12 @@ CHANGE_TIMEOUT_S = 15.0
 _SECRET_NAME = re.compile(
     r"password|passwd|pwd|passphrase|secret|token|credential|jaas|user\.info|(access|api)[._-]?key|private|\.key$", re.I
 )
-# Connect creates connectors with these characters. But since Kafka 4.0, it refuses addresses with most of them. With
-# braces, it reports an error after the creation.
+# Characters that the console refuses in the name of a new connector. Connect would create the connector, but since
+# Kafka 4.0 it refuses URLs with most of these characters. For braces, it reports an error after the creation.
 _UNUSABLE_IN_NAME = re.compile(r"[/\\%{}\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 # A character takes up to 12 bytes in an address, and Connect allows 8 KB for the head of a request.
 NAME_CHARACTERS_MAX = 500
-# Some descriptions of settings are HTML.
+# Matches HTML tags, which are removed from the descriptions of connector settings.
 _TAG = re.compile(r"</?[a-z]+>")
 # The actions that Kafka Connect has for a connector, and the requests for them.
 ACTIONS = {
@@ -101,7 +101,7 @@ class KnownSetting:
 
 @dataclass(frozen=True, slots=True)
 class NewConnector:
-    """What one can choose for a new connector. `settings` are those of the plugin `chosen`."""
+    """The choices on the page that creates a connector. `settings` are those of the plugin `chosen`."""
 
     cluster: str
     plugins: list[PluginView]
@@ -128,7 +128,7 @@ class ConnectClusters:
                 for name, each in sorted(found.items())
             ]
 
-        # Thousands of connectors have many settings.
+        # On a thread, because converting the settings of thousands of connectors would block the event loop.
         view.connectors = await asyncio.to_thread(connectors)
         return view
 
@@ -152,7 +152,7 @@ class ConnectClusters:
         return _connector(cluster, name, await self._read(cluster, name))
 
     async def _read(self, cluster: str, name: str) -> dict[str, Any]:
-        """`info` and `status` as Kafka Connect sends them."""
+        """The configuration (`info`) and the `status` of a connector, as Kafka Connect sends them. Raises HttpError."""
         path, worker = _path(name), self._worker(cluster)
         try:
             info = await worker.read(path, dict, TIMEOUT_S)
@@ -161,7 +161,7 @@ class ConnectClusters:
             except WorkerError as error:
                 if error.status != HTTPStatus.NOT_FOUND:
                     raise
-                status = {}  # it was created a moment ago
+                status = {}  # a connector that was just created has no status yet
         except WorkerError as error:
             raise _refused(worker, error, name) from None
         return {"info": info, "status": status}
@@ -190,9 +190,9 @@ class ConnectClusters:
     async def change(self, cluster: str, name: str, form: Mapping[str, str]) -> None:
         """Carry out the action of a form on a connector.
 
-        `action`: restart, pause, resume, stop, forget (its offsets), settings or delete. A restart has `task`, or
-        restarts the connector with all tasks. The others have `settings`, or `confirm` with the name, if they cannot be
-        undone."""
+        The field `action` is restart, pause, resume, stop, forget (the connector's offsets), settings or delete.
+        `restart` restarts the task in the field `task`, or else the connector with all tasks. `settings` needs the
+        field `settings`. `forget` and `delete` cannot be undone, so they need the connector's name in `confirm`."""
         action, task = form.get("action", ""), form.get("task", "")
         path = _path(name)
         if action in ("forget", "delete"):
@@ -251,7 +251,7 @@ def _check_new_name(name: str) -> None:
 
 
 def _path(name: str, collection: str = "connectors") -> str:
-    if name in (".", ".."):  # in a path, they are other resources
+    if name in (".", ".."):  # in a URL, these names would mean the collection or its parent
         raise HttpError(HTTPStatus.NOT_FOUND, f"there is no connector {name}")
     return f"/{collection}/{quote(name, safe='')}"
 
@@ -285,7 +285,9 @@ def _setting(name: str, value: object) -> str:
 
 
 def _with_secrets(typed: Mapping[str, str], present: Mapping[str, Any]) -> dict[str, str]:
-    """The settings that somebody typed, with the values that the page had hidden. Raises HttpError."""
+    """The `typed` settings, with the secrets that the page had masked restored from the `present` settings.
+
+    Raises HttpError if a value was edited, but still contains the mask."""
     settings = {}
     for name, value in typed.items():
         known = present.get(name)

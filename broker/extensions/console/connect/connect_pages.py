@@ -67,7 +67,7 @@ def connect_page(view: ConnectView, *, can_change: bool) -> Html:
 
 
 def _creations(view: ConnectView) -> Iterable[Html]:
-    """Links to a new connector, one for each cluster."""
+    """Links to the page that creates a connector, one for each Connect cluster."""
     for cluster in view.clusters:
         text = f"Create a connector on {cluster}" if len(view.clusters) > 1 else "Create a connector"
         yield element("a", text, href=address("connect", cluster), class_="button")

@@ -26,7 +26,8 @@ _SECRET_PARAMETER = re.compile(
     r"((?:password|passwd|pwd|secret|token|accountkey|accesskey)=)(?:\"[^\"]*\"|[^&;\s]+)", re.I
 )
 HIDDEN = "(hidden)"
-# Parts of refusals that say nothing to people: where a program finds the same errors, and details of classes.
+# Match the parts of Connect's error messages that are removed for display: a pointer to a REST endpoint with the same
+# errors, and the details around the class name of a plugin.
 _ENDPOINT = re.compile(r"\s*You can also find the above list of errors at the endpoint.*", re.S)
 _PLUGIN = re.compile(r"PluginDesc\{klass=class ([\w.$]+)[^}]*\}")
 REASON_CHARACTERS_MAX = 4_000
@@ -51,7 +52,7 @@ class Worker:
 
     def __init__(self, url: str) -> None:
         scheme, _, rest = url.partition("://")
-        # People type passwords with characters that would end the host of an address.
+        # Split off the login before `urlsplit`, because a password may contain an unescaped `/`, `?` or `#`.
         login, _, place = rest.rpartition("@")
         parts = urlsplit(f"{scheme}://{place}")
         self._host = parts.hostname or ""
@@ -80,7 +81,7 @@ class Worker:
             except WorkerError as error:
                 if error.status != HTTPStatus.CONFLICT or clock() > ends_s:
                     raise
-            # After each change, the workers divide the connectors again. They answer nothing else meanwhile.
+            # After each change, Connect's workers rebalance their connectors and refuse requests. Wait, and ask again.
             await asyncio.sleep(REBALANCE_PAUSE_S)
         if not isinstance(answer, kind):
             raise WorkerError("did not answer like Kafka Connect. See connect.url")
@@ -114,7 +115,7 @@ class Worker:
         return answer
 
     async def _exchange(self, method: str, path: str, body: bytes) -> tuple[int, bytes]:
-        # Reading the certificate authorities takes longer than clients should wait.
+        # On a thread, because loading the system's CA certificates would block the event loop.
         tls = await asyncio.to_thread(ssl.create_default_context) if self._is_encrypted else None
         return await exchange(
             (self._host, self._port),

@@ -14,7 +14,8 @@ from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.services.end_offsets import Connect
 from millstream.protocol import Request, Response
 
-# The event loop ends a request after its timeout. A thread waits so much longer, in case the loop has stopped.
+# How much longer than a request's timeout the worker thread waits. Normally the event loop ends the request at the
+# timeout, so this only matters if the loop has stopped.
 MARGIN_S = 1.0
 STOPPED = "it was stopped"
 
@@ -38,7 +39,7 @@ class BlockingClient(Client):
         return self._own
 
     def interrupt(self) -> None:
-        """End the request that the thread waits for, and let it find no broker. Call it on the event loop."""
+        """Abort the request that the worker thread waits for, and make its retries fail. Call it on the event loop."""
         self._is_interrupted = True
         self._leaders.clear()
         self._own.interrupt()

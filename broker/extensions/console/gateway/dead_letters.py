@@ -31,7 +31,7 @@ class DeadLetters:
         self._node = node
 
     async def first(self, visitor: Visitor, group: str, count: int, until_s: float) -> list[DeadLetter]:
-        """Up to `count` letters that are not back yet. See `DeadLetterQueue.letters`."""
+        """Up to `count` dead letters that were not yet written back to their topics. See `DeadLetterQueue.letters`."""
         return await self._run(visitor, group, lambda queue: list(islice(queue.letters(until_s), count)))
 
     async def give_back(self, visitor: Visitor, group: str, wanted: str, count: int) -> Outcome:

@@ -28,12 +28,13 @@ from millstream.protocol.messages.replicas import (
 # How many partitions one page requests from other nodes.
 REQUESTED_MAX = 10_000
 DESCRIBE_LOG_DIRS_VERSION = 1
-# The order of more topics than this can be some seconds old.
+# A list of more topics than this is sorted by cached sizes and offsets, which are up to `ORDER_AGE_MAX_S` old.
 MANY_TOPICS = 1_000
 ORDER_AGE_MAX_S = 15.0
-# The shortest interval of a rate. Several browsers must not shorten the time that is measured.
+# The shortest time between two stored readings of a topic's end offsets. Otherwise several browsers that refresh
+# together would measure its write rate over a very short time.
 INTERVAL_MIN_S = 1.0
-# The longest interval of a rate. After a longer pause, the average would say little about the present.
+# The longest time over which a write rate is measured. A longer average would say little about the present.
 AGE_MAX_S = 300.0
 
 
@@ -65,7 +66,7 @@ class LogReader:
         self._connect = connect
         self._slices = slices
         self._rates = WriteRates()
-        # When `read_for_order` last read many topics, which ones, and what it found.
+        # The cache of `read_for_order`: (monotonic time of the read, topics, result).
         self._recent: tuple[float, Sequence[TopicImage], PartitionLogs] | None = None
 
     async def read(self, topics: Sequence[TopicImage]) -> PartitionLogs:
@@ -80,9 +81,9 @@ class LogReader:
         return logs
 
     async def read_for_order(self, topics: Sequence[TopicImage]) -> PartitionLogs:
-        """Like `read`, but cached for many topics.
+        """Like `read`, but the result for more than `MANY_TOPICS` topics is cached.
 
-        For sorting them, numbers that are a few seconds old are good enough."""
+        It is only used to sort the topics, so numbers that are a few seconds old are good enough."""
         time_s = time.monotonic()
         if len(topics) <= MANY_TOPICS:
             return await self.read(topics)
@@ -203,7 +204,9 @@ class WriteRates:
         return max(0, records - readings[0].records) / (time_s - readings[0].time_s)
 
     def _forget(self, time_s: float) -> None:
-        """Remove up to two old topics. Each call adds at most one, so the deleted topics do not collect."""
+        """Drop the readings of up to two topics that were not read for `AGE_MAX_S`.
+
+        `add` adds at most one topic per call, so the readings of deleted topics cannot pile up."""
         for _ in range(2):
             oldest = next(iter(self._topics.values()), None)
             if oldest is not None and time_s - oldest[-1].time_s > AGE_MAX_S:

@@ -14,7 +14,8 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
 from millstream.broker.services import Services
 
-# With more topics, the overview does not measure their rates. It does not show them, so they must not slow it down.
+# With more topics than this, the overview does not measure write rates. It only measures them in advance for the list
+# of topics, which must not slow down the overview.
 RATES_MAX = 1_000
 
 
@@ -35,7 +36,9 @@ class NodeView:
 
 @dataclass(slots=True)
 class Overview:
-    """The first page. `problems` are sentences. Internal topics count for everything but `topics` and `records`."""
+    """The numbers on the console's start page.
+
+    `problems` are sentences. `topics` and `records` leave out internal topics, and the other numbers include them."""
 
     cluster_id: str
     node_id: int
@@ -62,7 +65,8 @@ class Totals:
 
     async def overview(self, visitor: Visitor) -> Overview:
         topics = list(self._services.metadata.image.topics_by_name.values())
-        # The list of topics, which most people visit next, then has rates at once.
+        # Measure write rates although the overview shows none. A rate needs an earlier reading, and most people open
+        # the list of topics next.
         read = self._reader.read_with_rates if len(topics) <= RATES_MAX else self._reader.read
         # Ask concurrently, so that a node that does not answer delays the page by only one timeout.
         logs, found, sizes = await asyncio.gather(read(topics), visitor.findings(self._slices), disks(visitor))
@@ -89,7 +93,7 @@ def with_disk(node: NodeView, total_bytes: int | None, usable_bytes: int | None)
 
 
 def _overview(services: Services, logs: PartitionLogs, problems: list[str], nodes: list[NodeView]) -> Steps[Overview]:
-    """In a large cluster, this must be fast, so it makes no row for each topic."""
+    """Sum up the partitions of all topics. It builds no object per topic, so that it is fast in a large cluster."""
     view = Overview(services.cluster_id, services.node_id, nodes, [*problems, *logs.notes])
     for topic in services.metadata.image.topics_by_name.values():
         view.topics += not topic.internal

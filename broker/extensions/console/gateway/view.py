@@ -46,7 +46,10 @@ class TopicSettings:
 
 
 class ClusterView:
-    """Lists leave out what the user may not see. Other methods raise HttpError for it, whether it exists or not."""
+    """The metadata on this node, restricted to what one user may see.
+
+    Lists leave out the resources that the user may not see. Other methods raise HttpError for such a resource, whether
+    it exists or not."""
 
     def __init__(self, services: Services, permissions: Permissions) -> None:
         self._services = services
@@ -84,14 +87,14 @@ class ClusterView:
         return self._settings(name) if self._permissions.may(DESCRIBE_TOPIC_SETTINGS, name) else None
 
     def can_delete_records(self, topic: str) -> bool:
-        """Whether the topic's cleanup policy allows it. For users who may delete its records."""
+        """Whether the topic's cleanup policy includes `delete`. Raises HttpError if the user may not delete records."""
         self._permissions.require(DELETE_RECORDS, topic)
         policy = self._settings(topic).value("cleanup.policy")
         assert isinstance(policy, tuple)
         return "delete" in policy
 
     def batch_bytes_max(self, topic: str) -> int:
-        """The largest batch that the topic accepts. For users who may write to it."""
+        """The topic's max.message.bytes. Raises HttpError if the user may not write to the topic."""
         self._permissions.require(WRITE_TOPIC, topic)
         bytes_max = self._settings(topic).value("max.message.bytes")
         assert isinstance(bytes_max, int)
@@ -103,7 +106,9 @@ class ClusterView:
         return self._services.metadata.image.resource_configs(ResourceType.GROUP, group).get(DEAD_LETTER_QUEUE, "")
 
     def whole(self, permission: Permission) -> MetadataImage:
-        """All metadata, for pages about the whole cluster. As in Kafka, its ACLs and moves can name any topic."""
+        """The unfiltered metadata, for a user who has `permission` on the cluster. Raises HttpError for other users.
+
+        As in Kafka, such a user sees the names of all topics in ACLs and partition moves."""
         assert permission in (DESCRIBE_CLUSTER, ALTER_CLUSTER)
         self._permissions.require(permission)
         return self._services.metadata.image

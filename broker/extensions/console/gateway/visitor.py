@@ -37,7 +37,7 @@ R = TypeVar("R", bound=Response)
 
 
 class Visitor:
-    """All methods raise HttpError if the user lacks a permission.
+    """A user of the console, through which pages reach the cluster. Methods raise HttpError for a missing permission.
 
     A page needs `may` only to choose what it shows, and `require` only to refuse before the first of several steps."""
 
@@ -101,7 +101,7 @@ class Visitor:
         return worst_first(await findings_of_cluster(self._services, context, slices))
 
     def quota_wait_ms(self, read_bytes: int) -> int:
-        """Count records that were read for the visitor.
+        """Charge `read_bytes` to the visitor's fetch quota, and return the throttle time in milliseconds.
 
         If the result is not 0, the quota is used up. Then do not show the records. The visitor can read them again when
         this time has passed."""
@@ -146,7 +146,9 @@ class _CheckedConnection(PeerConnection):
 
 
 def _listener_of_nodes(services: Services) -> str:
-    """A listener that all brokers have, so that Metadata names all of them. A single node may have none for nodes."""
+    """The name of the inter-broker listener. All brokers have it, so a Metadata response for it lists them all.
+
+    A single node may lack that listener. Then this is its first listener."""
     name, own = services.config.inter_broker_listener_name or "", services.metadata.image.brokers.get(services.node_id)
     return name if own is None or name in own.endpoints else next(iter(own.endpoints), name)
 

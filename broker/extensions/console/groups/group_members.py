@@ -62,8 +62,8 @@ async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping
         for group in classic.groups
         if not group.error_code and group.group_state != DOES_NOT_EXIST
     }
-    # The other groups use newer protocols. Each of their members has all names of its topics, or many tasks. So they
-    # are requested one at a time, because a larger response would take too long to decode.
+    # The groups that DescribeGroups did not find may use newer protocols. Describe them one at a time: each member
+    # lists all its topics or tasks, so a response for many groups would take too long to decode.
     for name in [name for name in names if name not in found]:
         described = await _describe_newer(peer, name)
         if described is not None:

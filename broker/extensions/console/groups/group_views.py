@@ -31,7 +31,7 @@ from millstream.protocol.messages.committed_offsets import (
 from millstream.protocol.messages.groups import ListGroupsRequest, ListGroupsResponse
 
 GROUPS_MAX = 200
-# A larger response would take too long to decode.
+# How many groups one OffsetFetch request names. A larger response would take too long to decode.
 GROUPS_PER_REQUEST = 10
 LAGS_SHOWN = 5
 LIST_GROUPS_VERSION = 4
@@ -309,7 +309,7 @@ def _view(found: _Found, lag: GroupLag, ends: Mapping[TopicPartition, int]) -> S
                 member=readers[key] if readers_of[key] == 1 else None,
             )
         )
-    # This is fast, because they are nearly in this order already.
+    # The partitions are nearly sorted already, so this sort does not block the event loop for long.
     partitions.sort(key=lambda each: (each.topic, each.partition))
     return GroupView(
         group=found.offsets.group_id,

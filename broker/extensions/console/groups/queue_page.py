@@ -56,7 +56,8 @@ READERS_MAX = 2
 class FailedJob:
     """A job in the dead letter queue.
 
-    `letter` names the dead letter, for example jobs-failed-0@12. The others describe the job."""
+    `letter` is the place of its record in the dead letter topic, for example jobs-failed-0@12. The other fields
+    describe the original job."""
 
     letter: str
     topic: str
@@ -73,9 +74,10 @@ class FailedJob:
 class QueueView:
     """What the queue page of a share group shows.
 
-    `next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that are not given back.
+    `next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that were not yet written
+    back to their topics.
 
-    `dead_letters` is their topic, and empty if the group does not keep them."""
+    `dead_letters` is the name of the group's dead letter topic, or empty if the group has none."""
 
     group: str
     paused: bool

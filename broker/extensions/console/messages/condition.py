@@ -59,9 +59,10 @@ class Condition:
         return self.place is Place.FIELD
 
     def selector(self, schemas: Schemas) -> Selector:
-        """A function that returns the records which meet the condition. Use both on a worker thread.
+        """Return a function that filters records by this condition.
 
-        Both raise KafkaError if a regular expression is invalid or takes too long."""
+        Call this method and the function on a worker thread. Both raise KafkaError if a regular expression is invalid
+        or takes too long."""
         if self.place is Place.FIELD:
             comparisons = [_Comparison.parse(part) for part in self.text.split("&&")]
             return lambda records: _with_fields(records, comparisons, schemas)
@@ -112,7 +113,7 @@ def _with_fields(records: Iterable[Record], wanted: list[_Comparison], schemas: 
             if named is not None and decoder is not None:
                 reading = decoder.read(named.payload)
                 documents = [_document(text) for text in (reading.unnamed, reading.text) if text is not None]
-            # Most values without the field need not be decoded. Its name can have escapes.
+            # To save time, parse a value only if it contains the field names, or a backslash that could escape them.
             elif value is not None and (b"\\" in value or all(name in value for name in names)):
                 documents = [_document(value.decode())]
             else:
@@ -146,7 +147,10 @@ class _Comparison:
         return cls(steps, _has_part(Expression(wanted.strip())) if sign == "~" else _MATCHES[sign], wanted.strip())
 
     def is_true(self, documents: list[object]) -> bool:
-        """Whether the comparison holds. `documents` are forms of one value. The first one that has the path counts."""
+        """Whether the comparison holds for a record's value.
+
+        `documents` has the decoded value, for Avro possibly twice: without and with the names of union branches. The
+        first document in which the path exists decides."""
         for document in documents:
             if values := _at(document, self.steps):
                 return any(self.matches(each, self.wanted) for each in values)
@@ -185,7 +189,7 @@ def _is_equal(value: object, wanted: str) -> bool:
 
 
 def _unquoted(wanted: str) -> str:
-    """A text in quotation marks can have the escapes of JSON, as a copy from a message has."""
+    """The search text without its quotation marks. JSON escapes are decoded, as it may be pasted from a message."""
     if "\\" in wanted:
         with suppress(msgspec.DecodeError):
             return msgspec.json.decode(wanted, type=str)

@@ -12,7 +12,8 @@ from millstream.broker.extensions.schemas.value_decoding import Schemas, decode
 from millstream.broker.extensions.schemas.value_framing import Side, data_of, framed
 from millstream.protocol.records import Record
 
-# Indentation of deeply nested JSON would grow with the square of its length, and leave no space for it on a phone.
+# JSON that is nested deeper than this is not indented further. Otherwise the spaces would grow quadratically, and fill
+# the screen of a phone.
 INDENTED_LEVELS_MAX = 12
 _VISIBLE = re.compile(r"\S")
 # The end of a string can be missing, because long ones are cut. The quantifiers `*+` do not backtrack, which is faster.
@@ -38,8 +39,9 @@ CHOICES = (Format.AUTO, Format.JSON, Format.TEXT, Format.HEX)
 class Content:
     """A key, value or header as text.
 
-    `format` is what `text` is, also if another one was requested and is impossible. `size` counts bytes. `schema` is
-    the id of the schema with which the data was decoded. `note` says why that failed, or what the text lacks."""
+    `format` is the actual format of `text`, which differs from the requested one if the data does not fit that. `size`
+    counts bytes. `schema` is the id of the schema with which the data was decoded. `note` says why decoding failed, or
+    what the text lacks."""
 
     format: Format
     text: str | None
@@ -93,7 +95,7 @@ def _document(text: str, characters_max: int | None) -> str:
 
 
 def _is_json(text: str) -> bool:
-    """Builds no objects, so that a long value does not take the time of other clients."""
+    """Whether the text is valid JSON. It builds no objects, so that a long value does not delay other clients."""
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
     except (msgspec.DecodeError, RecursionError):
@@ -108,7 +110,7 @@ def indent(text: str, characters_max: int) -> str:
     parts: list[str] = []
     level, last, size, position = 0, "", 0, 0
     while size <= characters_max and (visible := _VISIBLE.search(text, position)):
-        # The whole node waits for a regular expression, so it must not read all of a long string.
+        # Limit the length of the match: it holds the GIL, so scanning a long string would stall the whole node.
         begin = visible.start()
         found = _TOKEN.match(text, begin, begin + characters_max + 2)
         assert found is not None

@@ -29,7 +29,7 @@ _DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
 
 
 def json_lines(topic: str, messages: Sequence[Message]) -> bytes:
-    """In the order of the log, so that an import ends with the same last value for each key."""
+    """The messages as JSON lines. They are in offset order, so that an import keeps the last value of each key."""
     ordered = sorted(messages, key=lambda each: (each.partition, each.offset))
     # A surrogate stands for a byte in the name of a header that is not UTF-8. It becomes an escape of JSON.
     return "".join([_json_line(topic, each) for each in ordered]).encode("utf-8", "backslashreplace")

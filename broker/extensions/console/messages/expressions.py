@@ -11,9 +11,10 @@ import time
 from millstream.broker.patterns import name_matcher
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Processor time for all texts together.
+# The CPU time that one expression may use, summed over all texts that it searches.
 TIME_S_MAX = 2.0
-# How long a search may hold the GIL. Most searches need less, and on a busy node they would wait to get it back.
+# How long a match may hold the GIL before it is repeated without the GIL. Most matches are faster, and releasing the
+# GIL for them would mean waiting to get it back on a busy node.
 LOCKED_S_MAX = 0.002
 
 
@@ -26,7 +27,7 @@ class Expression:
         # Imported late: few people search with an expression.
         import regex
 
-        name_matcher(text)  # it checks the size, and says what is wrong
+        name_matcher(text)  # called only to raise a helpful error if the expression is invalid or too large
         self._text = text
         self._pattern = regex.compile(text)
         self._left_s = TIME_S_MAX

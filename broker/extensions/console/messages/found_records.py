@@ -33,7 +33,9 @@ class Transaction(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Fetched:
-    """Whole batches, and at the end a part of one. `aborted` is None from the last stable offset on: transactions there
+    """The record batches of one partition in a fetch response. The last batch can be incomplete.
+
+    `aborted` lists the aborted transactions. It is None for data at or after the last stable offset, where transactions
     are open, or wait for an earlier one."""
 
     data: bytes | memoryview
@@ -62,9 +64,11 @@ class Selection:
 
 @dataclass(slots=True)
 class Part:
-    """What one fetch contains. `base_offset` is that of the first batch. `found`: the records that are wanted.
-    `notes` are about batches that cannot be read. `size_bytes` counts what was received and unpacked. `schema_ids`: the
-    schemas that a search for fields needs."""
+    """The result of searching the batches of one fetch response.
+
+    `base_offset` is that of the first batch. `found` has the matching records. `notes` are about batches that cannot be
+    read. `size_bytes` counts what was received and unpacked. `schema_ids` are the schemas that a search for fields
+    needs."""
 
     base_offset: int
     next_offset: int
@@ -80,7 +84,9 @@ class Part:
 def find_records(
     fetched: Fetched, partition: int, first: int, end: int, selection: Selection, count_max: int | None = None
 ) -> Part:
-    """The records from `first` to `end`. Ends early after a batch with which `count_max` records are found.
+    """Find the records with offsets from `first` to `end` that match `selection`.
+
+    Stops after the batch in which the number of found records reaches `count_max`.
 
     Raises KafkaError if a regular expression is invalid or takes too long."""
     data = fetched.data

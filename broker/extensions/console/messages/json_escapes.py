@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from functools import lru_cache
 
-# JSON in a string of JSON has its escapes twice.
+# How many times escapes are decoded at most. JSON that is embedded in a JSON string is escaped once more per level.
 LEVELS_MAX = 3
 # Several escapes are decoded together, but not so many that other threads wait. A surrogate pair stays together.
 _ESCAPES = re.compile(
@@ -16,7 +16,9 @@ _ESCAPES = re.compile(
 
 
 def readings(data: bytes) -> Iterator[bytes]:
-    """The data itself, and then its text without escapes. It need not be valid JSON: a log line may contain some."""
+    """Yield the versions of `data` that a search checks: unchanged, and then with its JSON escapes decoded.
+
+    `data` need not be valid JSON. For example, it can be a log line that contains JSON."""
     yield data
     for _ in range(LEVELS_MAX):
         if b"\\" not in data:

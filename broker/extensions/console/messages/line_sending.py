@@ -105,7 +105,7 @@ def _read(text: bytes, parse: LineParser, partitions: int) -> list[tuple[int, In
 
 
 def _write(producer: Producer, records: Sequence[tuple[int, InputRecord]]) -> dict[int, str]:
-    """Returns the reasons of refused messages by their lines."""
+    """Produce the records. Returns the reason for each refused record, by its line number."""
     return producer.write_all(
         partial(
             producer.add,
@@ -125,7 +125,9 @@ def _command(topic: str) -> str:
 
 
 def lines_form(topic: str, key_format: Html, value_format: Html) -> Html:
-    """The form that sends many messages. The script shows the field for a file, whose text it copies to the lines."""
+    """The form that sends many messages.
+
+    The field for a file is hidden until the page's JavaScript shows it. That script copies the file into `lines`."""
     command = _command(topic)
     return action(
         "Send many messages at once",

@@ -44,7 +44,7 @@ PLACE_NAMES = {
     Place.FIELD: "JSON: customer.id=42 && total>50",
     Place.REGEX: "Regular expression: order-[0-9]+",
 }
-# The name of each state, and what it means.
+# The label and the explanation that a message gets if its transaction is open or aborted.
 TRANSACTIONS = {
     Transaction.OPEN: (
         "not committed yet",
@@ -105,7 +105,7 @@ def _follow(topic: str, query: MessageQuery, end: str) -> Html:
 
 
 def _downloads(topic: str, messages: Messages, query: MessageQuery) -> Html:
-    """Links to the messages of this page, also when there are newer ones meanwhile."""
+    """The download links. They contain offsets, so the file has this page's messages even if new ones arrive."""
     before = positions_text(query.before) or messages.end
     position = (
         {"before": before}
@@ -139,7 +139,7 @@ def _copying(topic: str, message: Message) -> Html:
 
 
 def _why_empty(view: TopicDetails, messages: Messages, query: MessageQuery) -> str:
-    # The count can be that of a follower, which learns of new messages a moment later. So check what was read, too.
+    # The record count may come from a follower that lags a little. So also check that no message was read.
     if view.summary.records == 0 and not messages.examined:
         return "This topic has no messages."
     if not messages.end:
@@ -215,7 +215,7 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
 
 
 def _options_text(query: MessageQuery, time: str) -> str:
-    """Names the options that leave out messages or change them, so that none of them is hidden."""
+    """The title of the folded search options. It names those in effect, so that they are visible while folded."""
     chosen = {
         f"partition {query.partition}": query.partition is not None,
         f"from offset {query.offset}": query.offset is not None,
@@ -241,7 +241,7 @@ def _steps(topic: str, messages: Messages, query: MessageQuery) -> Iterable[Html
 
 
 def parameters(query: MessageQuery) -> dict[str, object]:
-    """The parameters that links to other messages keep."""
+    """The URL parameters of `query` that links to other pages of messages keep, such as the search and the format."""
     condition = query.condition
     return {
         "partition": query.partition,
@@ -299,7 +299,7 @@ def message_row(topic: str, message: Message, query: MessageQuery) -> Html:
 
 
 def short_text(content: Content, null: str) -> str:
-    """The beginning in one line, without the line breaks that make JSON readable."""
+    """A one-line preview of a key or value. `null` is the text to show if the content is null."""
     if content.text is None:
         return null
     shown = " ".join(_INSIDE_BRACKETS.sub("", content.text[:PREVIEW_CHARACTERS]).split()) or "(empty)"
@@ -321,7 +321,7 @@ def content_text(content: Content) -> Html:
 
 
 def time_text(milliseconds: int) -> str:
-    """The year 10,000 and later are possible in a record, but not in `datetime`."""
+    """A timestamp as a UTC date and time, or in milliseconds if it is outside the range of `datetime`."""
     try:
         moment = EPOCH + timedelta(milliseconds=milliseconds)
     except OverflowError:

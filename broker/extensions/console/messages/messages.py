@@ -43,15 +43,17 @@ PARTITIONS_MAX = 50
 # How much one page reads, without and with a search.
 BYTES_MAX = 8 * 1024 * 1024
 SEARCH_BYTES_MAX = 64 * 1024 * 1024
-# A page is only useful with all of its messages, but a search can go on with the next page.
+# Time limits for reading one page, without and with a search. A search gets less time, because it can go on with the
+# next page. Other pages are only useful if they are complete.
 SECONDS_MAX = 10.0
 SEARCH_SECONDS_MAX = 3.0
-# Keys and values in a download, which needs several times as much memory.
+# The limit of all keys and values in one download. Building the file needs several times as much memory.
 DOWNLOAD_BYTES_MAX = 16 * 1024 * 1024
 # How much of a value is shown: in a list of messages, and for a single message.
 CHARACTERS_IN_LIST = 4_000
 CHARACTERS_MAX = 1_000_000
-# The newest messages are found in ranges from the end backwards. They grow, because compaction leaves gaps.
+# The newest messages are read backwards from the end of the log, in ranges of offsets. Each range is up to this many
+# times as long as the one before, to get across the gaps that compaction leaves.
 RANGE_GROWTH = 4
 RANGE_BYTES = 512 * 1024
 
@@ -148,7 +150,7 @@ class _Scan:
 
 
 def positions_text(positions: Positions) -> str:
-    """For example `0:120,1:99`."""
+    """Offsets by partition as the value of a URL parameter, for example `0:120,1:99`."""
     return ",".join([f"{partition}:{offset}" for partition, offset in sorted(positions.items())])
 
 
@@ -207,7 +209,7 @@ class _Reading:
         self._is_cut = False
 
     async def begin(self, topic: TopicImage) -> None:
-        """Find the offsets where each partition begins."""
+        """Find the offset in each partition at which the reading for this page starts."""
         query, client = self._query, self._client
         chosen = [each.partition for each in topic.partitions if query.partition in (None, each.partition)]
         starts = await client.offsets(chosen, EARLIEST)
@@ -231,11 +233,13 @@ class _Reading:
             self._scans.append(_Scan(partition, start, end, low=first, high=first))
 
     def _first_ones(self, starts: Positions, ends: Positions) -> dict[int, int]:
-        """The partitions of the page before this one, or the first partitions with messages."""
+        """Choose at most `PARTITIONS_MAX` partitions to read, and return their end offsets.
+
+        These are the partitions that the previous page showed, or else the first ones that have messages."""
         shown = self._query.before or self._query.since
         chosen = [partition for partition in sorted(ends) if partition in shown]
         if not chosen:
-            # Without any messages, the first partitions are those that can be followed.
+            # If all partitions are empty, take the first ones, so that the page can follow their new messages.
             chosen = [each for each in sorted(ends) if ends[each] > starts[each]] or sorted(ends)[:PARTITIONS_MAX]
         if len(chosen) > PARTITIONS_MAX or len(shown) >= PARTITIONS_MAX:
             self._client.notes.append(
@@ -244,7 +248,7 @@ class _Reading:
         return {partition: ends[partition] for partition in chosen[:PARTITIONS_MAX]}
 
     async def run(self) -> None:
-        """Read until the next messages of all partitions are known."""
+        """Read the partitions until it is certain which messages belong on the page, or until a limit is reached."""
         while unfinished := [scan for scan in self._scans if not self._is_exhausted(scan)]:
             next_scan = max(unfinished, key=self._rank)
             reached = self._rank(next_scan)
@@ -288,13 +292,13 @@ class _Reading:
         size_bytes = 0
         while next_offset < scan.low:
             if self._has_ended():
-                # The last records of the range are missing, and a page must not have gaps.
+                # Reading has to stop within the range. Discard its records: without its last ones, the page has a gap.
                 self._is_cut = True
                 return
             part = await self._read(scan, next_offset, scan.start, scan.low)
             if part is None:
                 return
-            # A batch can begin before the range. All of it was received, so the range grows.
+            # The first batch can begin before `first`. Its earlier records were examined too, so extend the range.
             first = min(first, max(scan.start, part.base_offset))
             found += part.found
             first_ms = part.first_ms if first_ms is None else first_ms

@@ -64,7 +64,9 @@ Form = Mapping[str, str]
 
 @dataclass(slots=True)
 class NewMessage:
-    """What the fields of the page contain at first. `notes` say what they lack of the message that was copied.
+    """The initial values of the form that sends a message.
+
+    If the form is filled from an existing message, `notes` say which parts of it are missing.
 
     `schemas` are the texts of the chosen schemas, by subject."""
 
@@ -126,7 +128,7 @@ async def new_message(
 
 
 async def _find_schemas(view: NewMessage, ask: AskRegistry) -> None:
-    """The subjects to choose from. Those of the topic come first, and are chosen."""
+    """Fill `view` with the subjects to choose from. TOPIC-key and TOPIC-value come first, and are preselected."""
     names = await ask("/subjects", "") or []
     own = {part: f"{view.topic}-{part}" for part in ("key", "value")}
     for part, subject in own.items():
@@ -143,7 +145,9 @@ def _is_named_in_header(record: Record, side: Side) -> bool:
 
 
 def _typeable(record: Record, side: Side, schemas: Schemas) -> tuple[Content, str]:
-    """Text that a form sends back unchanged, and its format. So JSON without a schema is not indented."""
+    """A record's key or value as text for the send form, and the format with which the form writes it back.
+
+    Sending the text must give the same data again, so JSON without a schema is not indented."""
     data = data_of(record, side)
     named = framed(data, record.headers, side)
     decoder = None if named is None else schemas.get(named.schema)
@@ -166,7 +170,9 @@ def _typeable(record: Record, side: Side, schemas: Schemas) -> tuple[Content, st
 
 
 def _is_written_back(data: Framed, side: Side, decoder: Decoder) -> bool:
-    """Whether its JSON gives the same value. A key needs the same bytes, which partitions and compaction compare.
+    """Whether decoding `data` to JSON and encoding it again preserves it.
+
+    A value must decode to the same JSON. A key must have the same bytes, which partitioning and compaction compare.
 
     Raises ValueError if the schema refuses the JSON."""
     reading = decoder.read(data.payload)
@@ -330,7 +336,7 @@ async def _content(visitor: Visitor, form: Form, name: Side) -> tuple[bytes, byt
         return b"", None
     try:
         encoder = await _find_encoder(visitor, written_as)
-        text.encode()  # raises UnicodeEncodeError, which is a ValueError, for other bytes
+        text.encode()  # raises a ValueError if the form had bytes that are not UTF-8
         encoded = await asyncio.to_thread(encoder.encode_text, text)
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, f"the {name} was not sent: {error}") from None
@@ -348,7 +354,7 @@ async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
     loop = asyncio.get_running_loop()
 
     def version(number: int) -> ValueSchema | None:
-        """Runs on a worker thread."""
+        """Look up the schema with the id `number` among the subject's versions. Runs on a worker thread."""
         finding = asyncio.run_coroutine_threadsafe(find_version(ask, str(wanted), number), loop)
         try:
             return finding.result(VERSION_TIMEOUT_S)
@@ -360,7 +366,7 @@ async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
 
 
 def _wanted_schema(written_as: str) -> str | SchemaName:
-    """A subject, an id or a GUID. Raises ValueError."""
+    """The subject, id or GUID in a format such as `schema:SUBJECT` or `id:NUMBER`. Raises ValueError."""
     name = written_as.partition(":")[2]
     if written_as.startswith(SUBJECT):
         return name

@@ -34,10 +34,11 @@ INTERVAL_S = 0.5
 # The longest interval, for example while a node answers slowly.
 INTERVAL_S_MAX = 5.0
 BUSY_SHARE = 0.005
-# After so many intervals without a message, a comment is sent. It shows whether the browser is still there. The first
-# comment is sent at the beginning: all messages that are written after it are sent, too.
+# After this many polls without a message, an SSE comment is sent, to detect a browser that has left. The first poll
+# also sends one if it finds nothing. It signals that every message written from then on is followed.
 IDLE_EVENTS_MAX = 30
-# The browser sends the id in a header. A topic with very many partitions has none.
+# The longest event id. The id lists an offset per partition, and the browser sends it back in an HTTP header. So events
+# of a topic with very many partitions have no id.
 ID_LENGTH_MAX = 8 * 1024
 
 
@@ -58,7 +59,7 @@ async def follow(
         while (topic := await find_topic()) is not None and not has_client_left():
             began = clock()
             if client is None or client.topic is not topic or client.notes:
-                # Leaders have changed, or one did not answer.
+                # Use a new client at the start, after the topic's metadata has changed, and after a failed request.
                 if client is not None:
                     client.close()
                 client = TopicClient(topic, connect, quota_wait_ms)
@@ -84,7 +85,7 @@ async def follow(
 
 
 async def _skip_deleted(client: TopicClient, positions: dict[int, int]) -> None:
-    """Move positions before the start of a log, which cannot be read, to the start."""
+    """Advance each offset in `positions` to the log start offset, if the records before that were deleted."""
     known = [partition for partition in positions if partition < len(client.topic.partitions)]
     for partition, start in (await client.offsets(known, EARLIEST)).items():
         positions[partition] = max(positions[partition], start)
@@ -93,7 +94,9 @@ async def _skip_deleted(client: TopicClient, positions: dict[int, int]) -> None:
 async def _new_messages(
     client: TopicClient, query: MessageQuery, search: Search, positions: dict[int, int]
 ) -> tuple[list[FoundRecord], int]:
-    """Messages from `positions` on, which move to the end. Also how many were left out."""
+    """Read the messages after `positions`, and advance `positions`.
+
+    Returns the newest `MESSAGES_PER_EVENT` messages, and the number of messages that were skipped."""
     wanted = [each.partition for each in client.topic.partitions if query.partition in (None, each.partition)]
     ends = await client.offsets(wanted, LATEST, query.isolation)
     found: list[FoundRecord] = []

@@ -38,7 +38,7 @@ QuotaWait = Callable[[int], int]
 class TopicClient:
     """A client for one topic. `notes` say what is missing in its results, and why. Close the client after use.
 
-    `quota_wait_ms` counts bytes that were read for a visitor, see `Visitor`."""
+    `quota_wait_ms` charges fetched bytes to the visitor's quota, and returns the throttle time."""
 
     def __init__(self, topic: TopicImage, connect: Connect, quota_wait_ms: QuotaWait = lambda _: 0) -> None:
         self.topic = topic
@@ -127,7 +127,9 @@ class TopicClient:
         return written.base_offset
 
     async def produce_record(self, partition: int, record: Record) -> int | None:
-        """Like `produce`. A record that is too large for the topic is compressed, as its first producer may have."""
+        """Like `produce`, for one record. If the topic refuses it as too large, it is sent again with compression.
+
+        A copied record may only have fitted because its original producer compressed it."""
         compression, notes_count = Compression.NONE, len(self.notes)
         while True:
             offset = await self.produce(partition, await in_worker(build_batch, [record], compression=compression))

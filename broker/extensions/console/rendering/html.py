@@ -62,8 +62,8 @@ def join(*children: object) -> Html:
 
 
 def _typed(child: object) -> Html:
-    """The content of a field. A form sends it back, so it must not have escapes."""
-    # Browsers skip the first line break.
+    """The content of a textarea. Invisible characters stay as they are, because the form sends the text back."""
+    # Browsers drop a line break at the start of a textarea, so add one to protect that of the text.
     return Html("\n" + escape(_text(str(child).replace("\r\n", "\n"))))
 
 

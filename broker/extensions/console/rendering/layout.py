@@ -80,7 +80,8 @@ ERROR_TITLES = {HTTPStatus.NOT_FOUND: "Not found", HTTPStatus.UNAUTHORIZED: "Log
 def error_page(reason: str, path: Sequence[str], status: HTTPStatus) -> Html:
     """The page for a failed request.
 
-    `path` is that of the failed request. The page links to the one that it belongs to."""
+    `path` is that of the failed request. The link "Back" leads to its parent, such as the topic or the list of
+    topics."""
     title = ERROR_TITLES.get(status, "Not possible")
     is_part_of_item = len(path) > 2 and path[0] not in ("access", "connect")
     if path[0] == "nodes" and not is_part_of_item:
@@ -103,7 +104,7 @@ def error_page(reason: str, path: Sequence[str], status: HTTPStatus) -> Html:
 
 
 def as_sentence(reason: str) -> str:
-    # Names, such as retention.ms, stay as they are.
+    # Capitalize the first word only if it is a plain word, and not a name such as retention.ms.
     begins_with_word = reason.partition(" ")[0].isalpha()
     sentence = reason[:1].upper() + reason[1:] if begins_with_word else reason
     return sentence if sentence.endswith((".", "?", "!")) else f"{sentence}."
@@ -229,7 +230,7 @@ def button(text: str, address: str, **fields: object) -> Html:
 
 
 def confirmation(name: str) -> Html:
-    """The field of everything that cannot be undone. `require_name` checks it."""
+    """The field in which the user types `name` to confirm a change that cannot be undone. See `require_name`."""
     return labelled("Type the name to confirm", text_field("confirm", required=True, placeholder=plain_text(name)))
 
 
@@ -277,7 +278,7 @@ def size(size_bytes: int | None) -> str:
 
 
 def setting_texts(name: str, *values: str | None) -> list[Html]:
-    """Values of a setting, and what they mean if it is a time or a size."""
+    """The values of the setting `name` as HTML. Milliseconds and bytes are also shown in readable units."""
     texts = []
     for value in values:
         meaning = None

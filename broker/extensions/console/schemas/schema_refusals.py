@@ -144,7 +144,9 @@ def _avro_reasons(reading: _Reading) -> Iterator[str]:
 
 
 def _follow(root: AvroType, written: AvroType, path: Sequence[str]) -> tuple[AvroType, AvroType | None, list[str]]:
-    """The types of reader and writer at a path, and the names of the fields. None if the writer lacks the field."""
+    """Follow the path of an Avro problem through the reader's schema `root` and the writer's schema `written`.
+
+    Returns the reader's type, the writer's type (None if it lacks the field), and the field names along the path."""
     reader, writer = root, written
     names = []
     steps = iter(path)
@@ -238,7 +240,7 @@ def _protobuf_field(file: Any, steps: Sequence[str]) -> str | None:
             name = next((each.name for each in fields if each.number == int(step)), None)
             if name is None:
                 return None
-            # More steps lead into an imported message.
+            # If the path goes on after this field, it leads into an imported message. Its field is named by number.
             inner = f"Number {steps[-1]} in the field" if steps[-1].isdecimal() and steps[place + 1 :] else "The field"
             return f"{inner} {'.'.join([*names, name])} (number {step})"
         if message := next((each for each in messages if each.name == step), None):

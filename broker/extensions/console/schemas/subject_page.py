@@ -19,7 +19,8 @@ from millstream.broker.extensions.schemas.value_schemas import AskRegistry
 from millstream.broker.network.http import HttpError
 
 LEVELS = ("BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE")
-# Pairs of lines that are compared. With more, everything between the first and the last difference is marked.
+# The most pairs of lines that the diff of two versions compares. If it would need more, everything between the first
+# and the last difference is marked as changed.
 COMPARISONS_MAX = 500_000
 CHARACTERS_MAX = 200_000
 # Shorter equal parts of two versions are not folded.
@@ -191,7 +192,7 @@ def _compared(old: str, new: str) -> tuple[Html, Html]:
 
 
 def common_lines(left: Sequence[str], right: Sequence[str]) -> tuple[set[int], set[int]]:
-    """The places of the longest common subsequence in both texts.
+    """The indexes of the lines in `left` and in `right` that belong to their longest common subsequence.
 
     `difflib` takes minutes for schemas with many equal lines. This takes a limited time."""
     start, shorter = 0, min(len(left), len(right))

@@ -39,7 +39,7 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, R
 
 logger = logging.getLogger(__name__)
 
-# Topics that this node duplicates at the same time, and duplicates whose result it remembers.
+# How many topics this node duplicates at the same time, and of how many duplicates it remembers the result.
 RUNNING_MAX = 2
 KEPT_MAX = 20
 # How long the page of a new topic says that it is complete.
@@ -49,9 +49,9 @@ BATCH_BYTES = 512 * 1024
 # How often a step is repeated while leaders move, with growing pauses.
 ATTEMPTS_MAX = 10
 PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
-# For each request of the writer, and for its retries.
+# The timeout of the client that writes the duplicate, for each request and for its retries.
 WRITE_TIMEOUT_S = 30.0
-# These name partitions and nodes of the original.
+# Settings that the duplicate does not get, because their values name partitions and nodes of the original topic.
 OMITTED_SETTINGS = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
 
 T = TypeVar("T")
@@ -67,7 +67,9 @@ class Duplicates:
         self._beginning = asyncio.Lock()
 
     def progress(self, topic: TopicImage) -> DuplicateProgress | None:
-        """How far a topic is that this node fills. None for other topics, and a while after it is complete."""
+        """The progress of copying messages to `topic`.
+
+        None if this node does not copy to it, or completed the copy more than `SHOWN_S` ago."""
         duplicate = self._duplicates.get(topic.name)
         if duplicate is None or duplicate.target_id != topic.topic_id or duplicate.is_history:
             return None
@@ -145,7 +147,7 @@ class _Duplicate:
 
     @property
     def is_history(self) -> bool:
-        """Whether it was complete a while ago."""
+        """Whether the copy succeeded more than `SHOWN_S` ago, so that the topic's page no longer mentions it."""
         is_complete = not self.progress.is_running and not self.progress.error
         return is_complete and self._clock() > self._ended_s + SHOWN_S
 
@@ -167,7 +169,7 @@ class _Duplicate:
         except asyncio.CancelledError:
             error = "somebody stopped it"
             raise
-        except Exception:  # nobody awaits this task
+        except Exception:  # log the error here, because nothing awaits this task
             logger.exception("duplicating topic %s to %s failed", progress.source, self._target)
         finally:
             progress.is_running, progress.error = False, error
@@ -203,8 +205,8 @@ class _Duplicate:
                     return Fetched(b"")
                 if start > offset:
                     fetched = await client.fetch(partition, start)
-            # For a moment after an election, the new leader knows less to be committed than the former one. The
-            # partition then seems to end here, or its transactions seem to be open.
+            # Just after an election, the new leader's high watermark can be lower than the former leader's. The
+            # partition then seems to end here, or its transactions seem to be open. None makes `_retry` fetch again.
             if fetched is None or fetched.aborted is None or len(fetched.data) < RECORD_BATCH_HEADER_SIZE:
                 return None
             return fetched
@@ -212,7 +214,7 @@ class _Duplicate:
         return await self._retry(fetch)
 
     def _write(self, partition: int, records: list[Record], compression: Compression) -> None:
-        """Runs on a worker thread."""
+        """Produce the records to the duplicate, on a worker thread. Raises _Stopped if one is refused."""
         if compression not in self._producers:
             self._producers[compression] = Producer(self._writer, self._target, compression=compression)
         producer = self._producers[compression]
@@ -233,11 +235,14 @@ class _Duplicate:
             raise _Stopped(f"Partition {partition} refused the message: {refused[min(refused)]}.")
 
     async def _retry(self, step: Callable[[TopicClient], Awaitable[T | None]]) -> T:
-        """The result of `step` on the source, which returns None if it failed, for example while a leader moves."""
+        """Run `step` with a client for the source topic, and return its result.
+
+        `step` returns None if it failed, for example while a leader moves. Raises _Stopped after `ATTEMPTS_MAX`
+        tries."""
         reason = "a topic was deleted"
         for attempt in range(1, ATTEMPTS_MAX + 1):
             topic = self._visitor.view.topic_with_id(self._source_id)
-            # This node may not know the new topic yet.
+            # The duplicate was just created, and may not be in this node's metadata yet. If so, wait and try again.
             if topic is not None and self._visitor.view.topic_with_id(self.target_id) is not None:
                 if self._reader.topic is not topic or self._reader.notes:  # leaders have changed, or one did not answer
                     self._reader.close()
@@ -275,7 +280,9 @@ def _batches(records: list[Record], bytes_max: int) -> Iterator[list[Record]]:
 
 
 def _compression(fetched: Fetched) -> Compression:
-    """The codec of the first compressed batch. Without compression, a message can be larger than the topic allows."""
+    """The codec with which to write the copies: that of the first compressed batch in `fetched`.
+
+    Without compression, a message could be larger than the topic allows."""
     position, data = 0, fetched.data
     while position + RECORD_BATCH_HEADER_SIZE <= len(data):
         header = read_batch_header(data, position)

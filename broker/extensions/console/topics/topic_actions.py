@@ -18,10 +18,10 @@ from millstream.protocol.messages.topics import (
     DeleteTopicState,
 )
 
-# The broker's setting applies.
+# As the number of partitions or replicas in CreateTopics, this means the broker's default.
 DEFAULT = -1
 TIMEOUT_MS = 15_000
-# The ranges of fields in requests.
+# The largest replication factor and number of partitions that fit into the fields of a request.
 INT16_MAX, INT32_MAX = 2**15 - 1, 2**31 - 1
 
 Form = Mapping[str, str]

@@ -60,7 +60,7 @@ def topics_page(view: TopicList, query: TopicQuery, *, can_change: bool) -> Html
 
     def heading(key: SortKey) -> Html:
         is_current = key == query.sort
-        # Names are useful from A to Z, and numbers from the greatest one.
+        # A click on the current column reverses the order. Otherwise names sort from A to Z, and numbers descending.
         descending = not query.is_descending if is_current else key != "name"
         link = address(
             "topics", filter=text, sort=key, order="desc" if descending else "asc", internal=with_internal and "true"
@@ -236,7 +236,8 @@ def _more_partitions(row: TopicRow) -> Html:
 def _partition_table(view: TopicDetails) -> Html:
     """The table of a topic's partitions.
 
-    Of many partitions, those without a leader or an in-sync replica come first. The others are folded."""
+    With more than `PARTITIONS_LISTED` partitions, the table is folded. Offline and under-replicated partitions are then
+    shown above it."""
     columns = ("Partition", "Leader", "Replicas", "In sync", "#First offset", "#End offset", "#Size")
     row = partial(_partition_row, view.summary.name)
     all_of_them = table(columns, map(row, view.partitions))
