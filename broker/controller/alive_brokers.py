@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from millstream.broker.metadata import BrokerRegistration
 from millstream.broker.network import PeerUnreachable
 
-# How long to wait for an answer. Living brokers answer within a millisecond, or after what they are doing.
+# How long to wait for a broker's answer to a probe. A live broker answers at once, unless it is briefly busy.
 ANSWER_MAX_S = 0.1
 # The incarnation id in the answer of a node whose version does not report it.
 UNKNOWN_INCARNATION = bytes(16)

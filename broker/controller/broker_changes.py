@@ -22,8 +22,8 @@ NAMED_PARTITIONS_MAX = 10
 class BrokerChanges:
     """Proposes changes of brokers and leaders, but only while a majority of the voters is connected.
 
-    Without a majority, this controller may fail before it has one again. The next one would then commit a smaller
-    in-sync set, although no leader has seen it and written without the others."""
+    A change that is proposed without a majority could stay in the log, and be committed by a later controller. It would
+    then remove replicas from an in-sync set although they still have all records."""
 
     def __init__(self, proposals: Proposals, watch: LeadershipWatch) -> None:
         self._proposals = proposals

@@ -35,7 +35,7 @@ SESSION_CHECKS_PER_TIMEOUT = 20
 FIRST_HEARTBEATS_MAX_S = 0.1
 # Partitions that one step moves when a broker is fenced. Brokers may have thousands.
 FENCED_PER_STEP = 500
-# Why a broker is fenced, for the log.
+# A reason for fencing a broker, as it appears in the log message.
 PROCESS_ENDED = "its process ended"
 
 
@@ -103,7 +103,8 @@ class BrokerFailures:
         self._checked_ms = self._clock.monotonic_ms()
         self._sessions.begin(image.brokers, self._checked_ms)
         if self._watch.deposed is not None:
-            # The former controller has been silent for an election timeout already, so its session ends sooner.
+            # Shorten the broker session of the former controller's node: it has already been silent for an election
+            # timeout.
             self._sessions.shorten(self._watch.deposed, self._config().controller_quorum_election_timeout_ms)
         self._failed = dict.fromkeys(self._watch.lost, PROCESS_ENDED)
         self._first_heartbeats = self._loop.call_later(FIRST_HEARTBEATS_MAX_S, self._stop_waiting)
@@ -113,7 +114,8 @@ class BrokerFailures:
             self._sessions.renew(self._node_id, self._checked_ms)
             self.first_heartbeat_received(self._node_id)
         else:
-            # The former process of this node had the same directory. It must have ended, or this one could not start.
+            # This node's registration, if any, is that of an earlier process. That process must have ended, because
+            # this one uses the same data directory. So drop its session without waiting for the timeout.
             self._sessions.forget(self._node_id)
             self._fence_failed()
         self._check_sessions()
@@ -152,7 +154,10 @@ class BrokerFailures:
     # --- signs of life ---------------------------------------------------------------------------------------------
 
     def restarts(self, node_id: int) -> bool:
-        """Record that a broker registers. Returns whether it is unknown if the leaders of its partitions live."""
+        """Note that a broker is registering.
+
+        Returns True if some other broker has not contacted this controller yet. It is then unknown whether the leaders
+        of the registering broker's partitions are alive."""
         awaits_leaders = bool(self._unconfirmed() - {node_id})
         if awaits_leaders:
             self._restarted.add(node_id)
@@ -177,7 +182,8 @@ class BrokerFailures:
             if records and not self._changes.submit(
                 records, f"could not remove replicas from the in-sync sets of broker {node_id}"
             ):
-                self._sessions.ended(node_id)  # its next heartbeat then counts as the first, and tries again
+                # Mark the broker as silent, so that its next heartbeat calls this method again.
+                self._sessions.ended(node_id)
         self._forget_restarted_if_known()
         self._fence_failed()
 
@@ -298,7 +304,7 @@ class BrokerFailures:
 
         Returns False if the records cannot be proposed. The next check of the sessions then tries again.
 
-        Without a reason, the fence has been logged before."""
+        `reason` is logged. It is empty if an earlier step of the same fencing has logged it."""
         if not records:
             return True
         if reason:

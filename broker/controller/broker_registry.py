@@ -53,7 +53,7 @@ class Registration:
     metadata_offset: int = -1
     # Topic id and partition of logs that end before their last known committed offset.
     incomplete_partitions: frozenset[tuple[bytes, int]] = frozenset()
-    # See `BrokerRegistration.machine`.
+    # The broker's `broker.machine` setting. Brokers on the same machine can fail together.
     machine: str | None = None
 
 
@@ -70,7 +70,7 @@ class Heartbeat:
     replica_reports: ReplicaReports = field(default_factory=dict)
     # Whether the broker has more replica reports than fit into this heartbeat.
     has_more_reports: bool = False
-    # The broker's machine. It is only sent if the metadata do not have it yet.
+    # The broker's `broker.machine` setting. It is only sent if the cluster metadata does not have it yet.
     machine: str | None = None
 
 

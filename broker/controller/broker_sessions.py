@@ -69,7 +69,7 @@ class ReportedReplicas:
 
     def __init__(self) -> None:
         self.by_node: dict[int, ReplicaReports] = {}
-        # By broker: when it first reported each replica in this leader epoch.
+        # By broker, and then by partition and leader epoch: when the broker first reported its replica.
         self._since_ms: dict[int, dict[tuple[TopicIdPartition, int], int]] = {}
         self._changed = asyncio.Event()
 

@@ -165,7 +165,8 @@ class BrokerManager:
         if decision.records:
             _warn_of_awaited_files(image, node_id, decision.records)
             committed = self._changes.propose(decision.records)
-        # These steps come after the proposal, so that they see which records the broker has reported as lost.
+        # The following steps come after the proposal, so that their decisions already see the replicas that this
+        # heartbeat reported as lost.
         if node_id in silent:
             self._failures.first_heartbeat_received(node_id)
         self._report_unreachable(node_id, heartbeat.unreachable_leaders)
@@ -337,7 +338,7 @@ def _warn_of_awaited_files(image: MetadataImage, node_id: int, records: Sequence
 
 
 def _awaited(image: MetadataImage, node_id: int, change: PartitionChangeRecord) -> str:
-    """What the partition waits for after this change."""
+    """The part of a log message that says which brokers a partition without a leader waits for after `change`."""
     if change.isr is None:
         eligible = image.topics_by_id[change.topic_id].partitions[change.partition].eligible_replicas
         return " or ".join([f"waits for the files of broker {node_id}", *(f"for broker {each}" for each in eligible)])

@@ -17,7 +17,7 @@ from millstream.broker.security import (
 )
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Kafka's names of the parts of an entity, and ours.
+# For each entity type in Kafka's quota requests: the name of the attribute that stores it here.
 ENTITY_TYPES: Mapping[str, str] = {"user": "user", "client-id": "client_id", "ip": "ip"}
 
 

@@ -34,7 +34,7 @@ def _as_stored(changes: Iterable[ConfigChange]) -> Iterator[ConfigChange]:
             yield resource_type, name, values
             continue
         apart = {key: value for key, value in values.items() if is_stored_apart(key)}
-        # Some settings are stored under the name with `APART_SUFFIX`. Also remove them from the plain name, where an
-        # earlier release may have stored them.
+        # Broker settings that would make nodes of earlier releases fail are stored under a separate resource name, with
+        # `APART_SUFFIX`. Also remove them from the plain resource name, where an earlier release may have stored them.
         yield resource_type, name, {**values, **dict.fromkeys(apart)}
         yield resource_type, name + APART_SUFFIX, apart

@@ -151,9 +151,10 @@ class Controller:
         return await self._ensure(name, lambda: NewTopic(name), client)
 
     async def auto_create_topics(self, names: Sequence[str], client: Session) -> dict[str, KafkaError]:
-        """`auto_create_topic` for many names, in few proposals. Returns the errors by name.
+        """Like `auto_create_topic` for many names, in few proposals. Returns the errors by name.
 
-        If another node is the controller, it charges `client` for the topics. Raises KafkaError for too many names."""
+        If another node is the controller, it counts the topics against the controller mutation quota of `client`.
+        Raises KafkaError for too many names."""
         check_topic_count(len(names))
         refused: dict[str, KafkaError] = {}
         together = [NewTopic(name) for name in names if not is_internal(name)]
@@ -195,7 +196,8 @@ class Controller:
         creating = self._creating.get(name)
         if topic is not None and creating is None:
             return topic
-        # The image may have the topic before this node has created its local replicas: wait for that as well.
+        # Wait for a running creation even if the image already has the topic, because this node may not have created
+        # its local replicas yet.
         if creating is None:
             creating = self._begin_creation(describe()) if self.is_active else self._create_remotely(describe(), client)
         await shared(creating)

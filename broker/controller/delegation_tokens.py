@@ -102,7 +102,8 @@ class DelegationTokenManager:
         """Remove all expired tokens, if this node is the active controller."""
         records = expired_tokens(self._proposals.image, self._clock.now_ms())
         if records:
-            with suppress(KafkaError):  # another node is the controller
+            # The commit fails if another node is the controller. That node removes the tokens.
+            with suppress(KafkaError):
                 await self._commit(records)
 
     def _find(self, principal: str, token_password: bytes) -> DelegationToken:

@@ -81,7 +81,9 @@ def _decide_unclean(
 
 
 def _why_offline(partition: PartitionImage, offline: Sequence[int]) -> str:
-    """Why no replica can lead. `offline` has the active replicas, all with damaged files."""
+    """The error message for a partition that no replica can lead.
+
+    `offline` has the active replicas, whose files are all damaged."""
     stopped = [node_id for node_id in partition.replicas if node_id not in offline]
     start = f"Start {_nodes(stopped)}, or stop" if stopped else "Stop"
     return (

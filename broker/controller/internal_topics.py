@@ -56,7 +56,7 @@ def _share_group_state(config: BrokerConfig, image: MetadataImage) -> NewTopic:
         image, config
     )
     configs: dict[str, str | None] = {
-        # The coordinator deletes records that it does not need any more.
+        # Neither compaction nor retention: the share coordinator itself deletes the records that it no longer needs.
         "cleanup.policy": "delete",
         "retention.ms": "-1",
         "retention.bytes": "-1",

@@ -57,7 +57,7 @@ def unclean_elections(image: MetadataImage, records: Sequence[MetadataRecord]) -
 
 
 def active_replicas(replicas: Sequence[int], brokers: Mapping[int, BrokerRegistration]) -> list[int]:
-    """The replicas that are in sync when a partition is created."""
+    """The replicas whose brokers are registered and active. They form the in-sync set of a new partition."""
     return [node_id for node_id in replicas if node_id in brokers and brokers[node_id].is_active]
 
 

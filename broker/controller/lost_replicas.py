@@ -80,7 +80,9 @@ def decide_lost_replicas(
         if not has_lost or not must_report_loss(image, partition, node_id):
             continue
         if partition.leader == node_id and report.leader_epoch < partition.leader_epoch:
-            continue  # the report predates the broker's election. If it cannot lead, it reports that again
+            # Ignore a report from before this broker was elected leader. If the broker still cannot lead, it sends a
+            # new report.
+            continue
         if node_id in partition.isr:
             records.append(_without(image, topic, partition, node_id, present))
         else:
@@ -100,7 +102,7 @@ def _without(
         if partition.leader in others and is_active(image, partition.leader):
             return PartitionChangeRecord(topic_id, index, isr=others, eligible_replicas=eligible)
         leader = choose_leader(partition.replicas, [each for each in others if each in active])
-        # A new leader commits records without the inactive members.
+        # If a leader is elected, remove the inactive members from the in-sync set, because it commits without them.
         isr = others if leader == NO_LEADER else [each for each in others if is_active(image, each)]
         return PartitionChangeRecord(topic_id, index, isr=isr, leader=leader, eligible_replicas=eligible)
     elected = elect_eligible(topic_id, partition, active)
@@ -130,7 +132,8 @@ def decide_found_replicas(
             records += [elected] if elected is not None else []
             continue
         if partition.leader == NO_LEADER and report.state is ReplicaState.WHOLE and may_lead(image, partition, node_id):
-            # The broker could have led already, but this controller did not know yet that it is alive.
+            # Elect this broker, which has all records. It was not elected earlier because this controller did not know
+            # yet that it is alive.
             isr = [each for each in partition.isr if is_active(image, each)]
         elif _may_lead_now(partition, node_id, report, reports, topic.topic_id):
             isr = [node_id]
@@ -138,8 +141,9 @@ def decide_found_replicas(
             if partition.leader == NO_LEADER and may_be_unclean(topic.name):
                 is_overdue = (topic.topic_id, partition.partition) in overdue
                 missing = missing_reports(image, topic.topic_id, partition, reports)
-                # Elect when all reports are there, or overdue. But keep waiting for a replica with all records: it
-                # leads at its next heartbeat, or its session expires.
+                # Hold an unclean election when all active replicas have reported, or their reports are overdue. But
+                # keep waiting if a missing report is from a replica with all records: that replica is elected at its
+                # next heartbeat, unless its session expires first.
                 if not missing or (is_overdue and not any(may_lead(image, partition, each) for each in missing)):
                     elected = elect_most_complete(image, topic.topic_id, partition, reports)
                     records += [elected] if elected is not None else []
@@ -264,7 +268,7 @@ def complete_records(
 
 
 def _with_machines(image: MetadataImage, records: Sequence[MetadataRecord]) -> tuple[MetadataImage, set[int]]:
-    """The image with the brokers of `records`, and those that are on another machine now."""
+    """Returns the image after the broker records in `records`, and the ids of the brokers whose machine they change."""
     delta = MetadataDelta(image)
     delta.replay_all(each for each in records if isinstance(each, (BrokerRegistrationRecord, BrokerChangeRecord)))
     later = delta.complete(image.metadata_offset)
@@ -284,7 +288,8 @@ def _completed(image: MetadataImage, record: PartitionChangeRecord, config: Brok
     minimum = topic_value(config, image.topic_configs(topic.name), MIN_ISR)
     assert isinstance(minimum, int), f"{MIN_ISR} is a number"
     eligible: list[int] = []
-    # As in `LeaderRole`: replicas that are being added do not count yet, and those on one machine count as one.
+    # Compare the in-sync set with min.insync.replicas as the partition's leader does (`LeaderRole`): replicas that a
+    # reassignment is adding do not count yet, and replicas on one machine count as one.
     former = [each for each in replicas if each not in adding]
     if not record.is_unclean and len(image.machines_of(isr)) < min(minimum, len(image.machines_of(former))):
         had_all = {*partition.isr, *partition.eligible_replicas}

@@ -42,12 +42,12 @@ from millstream.broker.metadata import (
 from millstream.broker.patterns import name_matcher
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# KIP-1279: the leader epoch of a mirrored partition rises by EPOCH_STEP when that of the source comes within
-# EPOCH_MARGIN.
+# KIP-1279: the leader epoch of a mirrored partition must stay above the source's. When it is less than EPOCH_MARGIN
+# ahead, it is raised to the source's epoch plus EPOCH_STEP.
 EPOCH_STEP = 10
 EPOCH_MARGIN = 3
-# The retention of a new mirrored topic, until that of the source is known. Otherwise a topic that is promoted could
-# lose its records at once.
+# A new mirrored topic has unlimited retention until the source's settings are copied. With this cluster's default
+# retention, the topic could lose its records as soon as it is promoted (made writable).
 KEPT_FOR_EVER = {"retention.ms": "-1", "retention.bytes": "-1"}
 # How many topics one request may add.
 TOPICS_MAX = 1000
@@ -95,10 +95,11 @@ class SetTopicState(msgspec.Struct, tag="state", frozen=True):
 
 
 class PartitionReport(msgspec.Struct, tag="report", frozen=True):
-    """The leader of a partition reports its new status. None: it did not change.
+    """A report from the leader of a mirrored partition. `status` is None if it did not change.
 
-    `source_epoch` is the leader epoch of the source. The one here must stay above it. `accepts_loss`: the leader will
-    delete committed records that the source lacks, and the other replicas must do the same."""
+    `source_epoch` is the partition's leader epoch in the source cluster. The local leader epoch must stay above it.
+    `accepts_loss` means that the leader will delete committed records that the source lacks, and that the other
+    replicas must do the same."""
 
     broker_id: int
     topic_id: bytes
@@ -258,7 +259,8 @@ def _add_topics(
     records: list[MetadataRecord] = []
     refusals: Refusals = {}
     keys_of_request: dict[str, str] = {}
-    # Object storage may still have records of a deleted topic, by its id.
+    # A mirrored topic gets the id of its source topic, unless that id was used here before. Object storage or an absent
+    # broker may still have records of a deleted topic under its id.
     used = {*image.topics_by_id, *(topic_id for topic_id, _ in image.remote_logs)}
     used |= image.mirrors[change.mirror].deleted_copies
     kept = _kept_for_ever(image.mirrors[change.mirror])
@@ -329,10 +331,11 @@ def _above_source(record: MetadataRecord, leader_epochs: Sequence[int]) -> Metad
 def _mirror_into(
     image: MetadataImage, existing: TopicImage, source: SourceTopic, change: AddMirroredTopics
 ) -> list[MetadataRecord]:
-    """Make an ordinary topic a mirrored one. What it has and the source lacks is cut off.
+    """Turn an existing topic into a mirrored one. Local records that the source lacks will be truncated.
 
-    Leader epochs show where that begins, but only if both topics have one origin. Otherwise, replicas that were away
-    would keep some of the former records. A mirrored topic has the id of its source, also after it was promoted."""
+    Leader epochs show where the two logs diverge, but only if one topic began as a copy of the other. Otherwise,
+    replicas that were offline would keep some of their old records. So both topics must have the same id: a copy gets
+    the id of its source, and keeps it when it is promoted."""
     mirrored = image.mirror_topics.get(existing.topic_id)
     if mirrored is not None and mirrored.mirror == change.mirror:
         return []
@@ -356,7 +359,7 @@ def _mirror_into(
             f"the topic has {len(existing.partitions)} partitions here, and {len(source.leader_epochs)} at the source",
         )
     state = MirrorTopicRecord(existing.topic_id, change.mirror, source.topic_id, MirrorState.LOG_TRUNCATION)
-    # What is known from the time when another mirror filled this topic does not apply any more.
+    # Clear the partition statuses that are left from an earlier mirror of this topic.
     former = () if mirrored is None else mirrored.partitions
     cleared = [MirrorPartitionRecord(existing.topic_id, index, MirrorPartition()) for index in former]
     raised = [
@@ -383,7 +386,7 @@ def _set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[
             raise KafkaError(ErrorCode.UNKNOWN_TOPIC_ID, f"a topic is not copied by {change.mirror} any more")
         states = {topic.state_of(index) for index in range(len(image.topics_by_id[topic_id].partitions))}
         if states == {state} == {MirrorState.FAILED} and change.reason != topic.reason:
-            records += _with_state(topic, state, change.reason)  # it has another reason now
+            records += _with_state(topic, state, change.reason)  # The topic stays FAILED. Only the reason changes.
             continue
         if states == {state} or (state is MirrorState.STOPPING and states <= {state, MirrorState.STOPPED}):
             continue  # the topic has this state already, or its partitions are stopping or stopped
@@ -435,7 +438,8 @@ def _resume_failed(image: MetadataImage, change: ResumeFailed) -> list[MetadataR
             if changed != status:
                 records.append(MirrorPartitionRecord(topic.topic_id, index, changed))
         elif topic.state == MirrorState.FAILED and state is not MirrorState.MIRRORING:
-            # The record of the topic has reset this partition's state, so set it again.
+            # This partition is not resumed, but the MirrorTopicRecord above resets its state, too. So write its state
+            # again.
             reason = status.reason or (topic.reason if state is MirrorState.FAILED else "")
             changed = msgspec.structs.replace(status, state=state, reason=reason)
             records.append(MirrorPartitionRecord(topic.topic_id, index, changed))
@@ -480,7 +484,8 @@ def _completed(mirrored: MirrorTopic, partitions: int, reported: int, state: Mir
     The partitions then follow the topic's state."""
     if state in (MirrorState(mirrored.state), MirrorState.FAILED):
         return []
-    # Check the two neighbours first: usually, one of them has not reached the state.
+    # Check all partitions except the `reported` one. Begin with its neighbours, because usually one of them has not
+    # reached the state, which ends the search early.
     others = chain(range(reported)[-1:], range(reported + 1, partitions), range(reported))
     if any(mirrored.state_of(index) is not state for index in others):
         return []

@@ -65,7 +65,7 @@ def place_replicas(
     all_shifts = len(active) * max(len(active) - 1, 1)
     period = all_shifts * math.ceil(PERIOD_MIN / all_shifts)
     end = first_partition + partition_count
-    # For each place in the list of replicas: in how many partitions each broker has it.
+    # `loads[i][broker]` counts the partitions that have this broker at index i of their replica list.
     loads = [dict.fromkeys(by_id, 0) for _ in range(replication_factor)]
     different = []
     for partition in range(min(period, end)):
@@ -167,7 +167,7 @@ def partition_records(
     image: MetadataImage, topic_id: bytes, first_partition: int, assignments: Sequence[list[int]]
 ) -> list[PartitionRecord]:
     records = []
-    # A cache by list of replicas, because thousands of partitions share a few lists.
+    # Caches the in-sync set and the leader for each replica list, because thousands of partitions share a few lists.
     isr_and_leader: dict[tuple[int, ...], tuple[list[int], int]] = {}
     for partition, replicas in enumerate(assignments, first_partition):
         key = tuple(replicas)

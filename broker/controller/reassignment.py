@@ -129,7 +129,7 @@ def _cancelled(image: MetadataImage, topic_id: bytes, partition: PartitionImage)
 def _reassigned(
     image: MetadataImage, topic_id: bytes, partition: PartitionImage, replicas: list[int], isr: list[int]
 ) -> PartitionChangeRecord:
-    """Ends the reassignment with these replicas. The leader stays if it is one of them."""
+    """The record that ends a reassignment with these replicas. The leader stays if it is one of them."""
     leader = _next_leader(image, partition, replicas, isr)
     return PartitionChangeRecord(
         topic_id,

@@ -38,9 +38,9 @@ class RemoteLogChange:
     partition: int
     leader_epoch: int
     change: RemoteChange
-    segment: RemoteSegment | None = None  # START_COPY
-    segment_ids: tuple[bytes, ...] = ()  # FINISH_COPY, ABANDON_COPIES, START_DELETION, FINISH_DELETION
-    offset: int = -1  # MOVE_START, TRIM
+    segment: RemoteSegment | None = None  # Only for START_COPY.
+    segment_ids: tuple[bytes, ...] = ()  # Only for FINISH_COPY, ABANDON_COPIES, START_DELETION and FINISH_DELETION.
+    offset: int = -1  # Only for MOVE_START and TRIM.
 
 
 Decision = Callable[[RemoteLog, RemoteLogChange], list[MetadataRecord]]

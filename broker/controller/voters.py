@@ -27,8 +27,8 @@ logger = logging.getLogger(__name__)
 
 # A learner that lacks at most this many entries has caught up: it receives them before its first vote matters.
 LAG_MAX = 100
-# How long a refused second process of a node is reported. It asks again every few seconds, or more slowly if it cannot
-# connect to some controllers.
+# How long a process is reported after it was refused for using the id of a running node. Such a process tries to join
+# again every few seconds, or less often if it cannot connect to some controllers.
 SECOND_PROCESS_S = 30.0
 
 Address = tuple[str, int]
@@ -62,7 +62,7 @@ class VoterManager:
         self._node_id = node_id
         self._directory_id = directory_id
         self._incarnation_id = incarnation_id
-        # By node: the address of a second process that was refused, and when.
+        # By node id: the address of a process that was refused because that id is in use, and the time of the refusal.
         self._second: dict[int, tuple[Address, float]] = {}
         self._features_of = features_of
         self._changing = asyncio.Lock()
@@ -125,14 +125,15 @@ class VoterManager:
             return b""
 
     def second_processes(self) -> dict[int, str]:
-        """On the active controller: the addresses of processes whose node id another one uses."""
+        """The addresses of the processes that this controller lately refused because their node id is in use."""
         since_s = asyncio.get_running_loop().time() - SECOND_PROCESS_S
         return {node_id: host_and_port(*address) for node_id, (address, at_s) in self._second.items() if at_s > since_s}
 
     async def join(self, node_id: int, directory_id: bytes, address: Address, *, begins_as_voter: bool = False) -> None:
-        """Replicate the metadata log to this node, at this address. A voter keeps its vote only with this directory.
+        """Begin to replicate the metadata log to the node `node_id` at `address`.
 
-        Raises KafkaError REQUEST_TIMED_OUT if the node must try again later."""
+        A voter keeps its vote only if `directory_id` is still that of its known data directory. Raises KafkaError
+        REQUEST_TIMED_OUT if the node must try again later."""
         self._quorum.require_leader()
         await self._record_address(node_id, address)
         configuration = self._quorum.configuration
@@ -161,7 +162,7 @@ class VoterManager:
             await self._replace(node_id, directory_id)
 
     async def _replace(self, node_id: int, directory_id: bytes) -> None:
-        # In two steps, because removing the node also resets what the leader knows of its progress.
+        # Remove the learner and add it again, because the removal also resets the Raft leader's record of its progress.
         await self._change(Change(ChangeKind.REMOVE, node_id))
         await self._change(Change(ChangeKind.ADD_LEARNER, node_id, directory_id))
 
@@ -172,7 +173,8 @@ class VoterManager:
         there = [
             voter
             for voter in others
-            # An open connection is not enough: it breaks only late if the other node loses power.
+            # Require recent activity, not just an open connection: a connection stays open for a long time after the
+            # other node loses power.
             if status.peers[voter].is_active
             and voter not in self._quorum.watch.lost
             and status.committed - status.peers[voter].match <= LAG_MAX

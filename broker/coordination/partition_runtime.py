@@ -125,7 +125,7 @@ class PartitionRuntime(Generic[S, R]):
         # Replies that wait for a commit: end offset, deadline (monotonic ms), request, response.
         self._uncommitted: deque[tuple[int, int, asyncio.Future[Any], object]] = deque()
         self._appended_end = 0
-        # The error of the last append. It is logged when it changes, not for every request.
+        # The error of the last append. It is kept so that an error is logged once, not for every request.
         self._append_error = ErrorCode.NONE
         # Rules that wait until the partition is loaded.
         self._rules_after_load: list[Callable[[S, Decision[R]], None]] = []
@@ -151,7 +151,7 @@ class PartitionRuntime(Generic[S, R]):
         if code is not ErrorCode.NONE:
             self._fail(code)
             return
-        # In slices, so that the node serves its clients while it loads many partitions.
+        # Load in short slices, so that the node keeps serving its clients while it loads many partitions.
         self._loading = self._slices.start(load(self.partition.log, self._appended_end, self))
         self._loading.add_done_callback(self._loaded)
 
@@ -315,8 +315,8 @@ class PartitionRuntime(Generic[S, R]):
     def _run_when_committed(self, end_offset: int, rule: Callable[[Decision[R]], None]) -> None:
         def resume(code: ErrorCode) -> None:
             if code is ErrorCode.NONE:
-                # Defer the rule: this callback can run while the decision that named the rule is still being carried
-                # out.
+                # Run the rule in a later event-loop iteration: this callback may be called while the decision that
+                # scheduled the rule is still being carried out.
                 self._loop.call_soon(self._run, rule)
             elif code is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND and self.state is not State.CLOSED:
                 self._run_when_committed(end_offset, rule)
@@ -364,7 +364,7 @@ class PartitionRuntime(Generic[S, R]):
             self._when_committed(end_offset, partial(self._committed, end_offset))
 
     def _time_out_uncommitted(self) -> None:
-        """offsets.commit.timeout.ms is over: clients get an error. The records may still be committed later."""
+        """Fail the requests that have waited too long for their commit. Their records may still be committed later."""
         now_ms = self._clock.monotonic_ms()
         while self._uncommitted and self._uncommitted[0][1] <= now_ms:
             _, _, to, _ = self._uncommitted.popleft()
@@ -401,7 +401,7 @@ class PartitionRuntime(Generic[S, R]):
 
 
 def _deliver(to: asyncio.Future[Any], response: object) -> None:
-    # The client may have disconnected in the meantime.
+    # The future is already done if the request was cancelled, for example because its client disconnected.
     if not to.done():
         to.set_result(response)
 

@@ -141,7 +141,7 @@ def _batch(records: list[Record], size_bytes: int, producer: TransactionalProduc
     compression = Compression.ZSTD if size_bytes >= COMPRESSED_FROM_BYTES else Compression.NONE
     if producer is None:
         return build_batch(records, compression=compression)
-    # Like Kafka's coordinators: every batch has sequence 0.
+    # A transactional batch needs a sequence number. Like Kafka's coordinators, always use 0.
     return build_batch(
         records,
         compression=compression,

@@ -24,7 +24,8 @@ logger = logging.getLogger(__name__)
 # partition does not keep the node busy.
 RELOAD_DELAY_MS = 500
 RELOAD_DELAY_MAX_MS = 60_000
-# How often `ask_with` runs a rule for one request. Three attempts are enough, unless the group keeps changing.
+# The most times that `ask_with` runs a rule for one request. Three attempts are enough, unless the group keeps
+# changing.
 ATTEMPTS_MAX = 10
 
 # How many results of `partition_for` are cached. Every request of a transactional producer needs its partition.
@@ -32,7 +33,7 @@ _CACHED_MAX = 256
 
 R = TypeVar("R")
 S = TypeVar("S", bound="Shard[Any]")
-# What a rule gets in addition to the state.
+# The extra data that `ask_with` passes to a rule, such as a computed assignment.
 D = TypeVar("D")
 
 
@@ -304,7 +305,7 @@ def java_string_hash(text: str) -> int:
 def partition_for(key: str, partition_count: int) -> int:
     """The partition of an internal topic that stores a group or a transactional id, exactly as in Kafka.
 
-    Existing data depends on it."""
+    This mapping must never change, or stored groups and transactions would no longer be found."""
     value = java_string_hash(key)
     # The smallest int has no absolute value. Kafka uses 0.
     return 0 if value == -0x8000_0000 else abs(value) % partition_count

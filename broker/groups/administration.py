@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from millstream.protocol.messages.share_groups import DescribedGroup as ShareGroupDescription
     from millstream.protocol.messages.streams_groups import DescribedGroup as StreamsGroupDescription
 
-# Limits the work in one event-loop iteration to a few milliseconds.
+# The most groups that are handled in one event-loop iteration, which keeps the iteration to a few milliseconds.
 GROUPS_AT_ONCE = 200
 
 # The type of a group's description, which depends on the group protocol.
@@ -93,7 +93,10 @@ class GroupAdministration:
         describe: Callable[[Any], Steps[D]],
         description: Callable[..., D],
     ) -> list[D]:
-        """Copy a few groups at a time, and describe them in slices. `description` creates the message for an error."""
+        """Describe groups of one protocol, without blocking the event loop for long.
+
+        The groups are copied a few at a time, and `describe` runs on each copy. `description` is the response class: it
+        builds the entry of a group that has an error."""
         described: list[D] = []
         if "" in group_ids:
             message = "the group id is empty"

@@ -56,7 +56,7 @@ Partitions = dict[int, CommittedOffset]
 class OffsetStore:
     def __init__(self) -> None:
         self._groups: dict[str, dict[str, Partitions]] = {}
-        # By producer id, then by group id, topic and partition.
+        # Offsets that were committed in open transactions: by producer id, then by group id, topic and partition.
         self._pending: dict[int, dict[tuple[str, str, int], CommittedOffset]] = {}
         # How many transactions have a pending offset for a partition, by group id.
         self._unstable: dict[str, Counter[TopicPartition]] = {}

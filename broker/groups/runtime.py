@@ -96,5 +96,5 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
             if not running.done():
                 self._computing[group_id] = running
                 running.add_done_callback(lambda _: self._computing.pop(group_id))
-        # If this client disconnects, others still wait for the result.
+        # `shared` keeps the computation running if this request is cancelled, because other requests may wait for it.
         return await shared(running)

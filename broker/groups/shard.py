@@ -48,9 +48,10 @@ class GroupShard:
         expiry_ms: Callable[[], int],
         check_new_group: Callable[[str], None],
     ) -> None:
-        """Create an empty shard. `expiry_ms` returns the time by which offsets expire, see `ExpiryClock`.
+        """Create an empty shard.
 
-        `check_new_group` raises KafkaError if the node has too many groups."""
+        `expiry_ms` returns the current time for the expiry of offsets. It does not follow a sudden forward jump of the
+        wall clock, see `ExpiryClock`. `check_new_group` raises KafkaError if the node has too many groups."""
         self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}
         self.offsets = OffsetStore()
         self.broker_config = broker_config
@@ -60,7 +61,7 @@ class GroupShard:
         self._check_new_group = check_new_group
 
     def check_space_for(self, group_id: str) -> None:
-        """Raises KafkaError if the group does not exist, and the node may not have another one."""
+        """Raises KafkaError if this group is new, and the node has reached its limit of groups."""
         if group_id not in self.groups:
             self._check_new_group(group_id)
 
@@ -129,7 +130,7 @@ class GroupShard:
                     f"{len(group.members)} members are more than group.max.size={self.broker_config().group_max_size}"
                 )
                 rebalance.prepare_rebalance(group, decision, reason)
-        # The previous coordinator may have stopped after a topic was deleted and before its offsets were.
+        # Delete the offsets of deleted topics. The previous coordinator may have stopped before it could do so.
         decision.records += orphaned_records(self.offsets, self.cluster_topics())
         decision.may_be_split = True
 

@@ -168,7 +168,7 @@ class ShareStateClient:
 
     def _is_retriable(self, partition: TopicIdPartition, result: Any) -> bool:
         if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            # The coordinator's node may not know a new topic yet.
+            # Retry if this node knows the partition: the coordinator's node may not have learnt of a new topic yet.
             found = self._publisher.image.topics_by_id.get(partition[0])
             return found is not None and partition[1] < len(found.partitions)
         return result.error_code in _RETRIABLE
@@ -243,7 +243,7 @@ def _by_topic(topic: type[Any], partitions: Iterable[tuple[TopicIdPartition, Any
 
 
 def _failed(request: type[Request], partitions: Iterable[TopicIdPartition]) -> dict[TopicIdPartition, Any]:
-    """The results if the coordinator of `partitions` did not answer."""
+    """A COORDINATOR_NOT_AVAILABLE result for each of `partitions`, whose coordinator did not answer."""
     result = STATE_APIS[request].partition_result
     return {each: result(partition=each[1], error_code=ErrorCode.COORDINATOR_NOT_AVAILABLE) for each in partitions}
 

@@ -118,7 +118,9 @@ class ShareCoordinator:
         publisher: MetadataPublisher,
         remind: Callable[[Sequence[SharePartitionId]], None],
     ) -> None:
-        """`remind` asks the leaders of these share partitions to write their dead letters."""
+        """Create the coordinator.
+
+        `remind(share partitions)` asks the leaders of those partitions to write their pending dead letters."""
         self._config = config
         self._loop = loop
         self._slices = slices
@@ -270,7 +272,9 @@ class ShareCoordinator:
 
 
 def _parts(place: int, partition: SharePartitionId, requested: Any) -> Iterator[_Part]:
-    """Divide a large write. If only some parts can be stored, the leader of the partition repeats all of them."""
+    """Split the request for one share partition into parts, if it writes many state batches.
+
+    If only some parts can be stored, the leader of the partition repeats the whole write."""
     is_write = isinstance(requested, messages.WriteShareGroupStateRequestPartitionData)
     if not is_write or len(requested.state_batches) <= STATE_BATCHES_PER_DECISION:
         yield _Part(place, partition, requested)

@@ -21,7 +21,8 @@ VERSION = 1
 TIMEOUT_MS = 5_000
 # How often to check for new share partitions and new leaders.
 CHECK_S = 1.0
-# After so many checks, all leaders are reminded again. They forget a group that nobody names any more.
+# After this many checks, all partition leaders are reminded again, because a leader forgets a share group if it gets no
+# reminders about it.
 CHECKS_PER_REMINDER = 30
 PARTITIONS_PER_REQUEST = 500
 
@@ -29,18 +30,19 @@ ByGroup: TypeAlias = Mapping[str, Collection[TopicIdPartition]]
 
 
 class _Leader(NamedTuple):
-    """The leader of a partition. `broker_epoch` changes when it restarts, so it then gets its reminders again."""
+    """The broker that leads a partition.
+
+    `broker_epoch` changes when the broker restarts. It then counts as a new leader, and is reminded again."""
 
     node_id: int
     broker_epoch: int
 
 
 class Reminders:
-    """Sends the reminders.
+    """Reminds partition leaders of the share groups that read their partitions.
 
-    `write(group, partitions)` writes the dead letters of this node, and `watch` lets it look for deleted jobs.
-
-    `connect(node id, client id)` connects to another node."""
+    For partitions that this node leads, `write(group, partitions)` writes the pending dead letters, and `watch(group,
+    partitions)` starts watching for deleted jobs. `connect(node id, client id)` connects to another leader."""
 
     def __init__(
         self,
@@ -61,7 +63,7 @@ class Reminders:
         self._loop = loop
         self._slices = slices
         self._sending: set[asyncio.Task[None]] = set()
-        # The leader that has confirmed the last reminder to watch a share partition.
+        # For each share partition: the leader that has confirmed that it watches the partition for deleted jobs.
         self._watched_by: dict[SharePartitionId, _Leader] = {}
 
     def close(self) -> None:
@@ -90,7 +92,9 @@ class Reminders:
     # --- deleted jobs ------------------------------------------------------------------------------------------
 
     def keep_watched(self, stored: Callable[[], Sequence[Collection[SharePartitionId]]]) -> None:
-        """Let the leaders watch the share partitions that `stored` returns, until `close`."""
+        """Keep asking partition leaders to watch for deleted jobs, until `close`.
+
+        `stored` returns the share partitions to watch."""
         self._begin(self._keep_watched(stored), "remind-of-share-groups")
 
     async def _keep_watched(self, stored: Callable[[], Sequence[Collection[SharePartitionId]]]) -> None:
@@ -154,7 +158,7 @@ class Reminders:
         try:
             await peer.send(request, messages.DescribeShareGroupOffsetsResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
         except PeerUnreachable:
-            return False  # The next reminder may reach the next leader.
+            return False  # The reminder is repeated later, when the partition may have a leader that can be reached.
         finally:
             peer.close()
         return True

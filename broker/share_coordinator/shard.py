@@ -49,7 +49,8 @@ _PRUNING_TIMER: TimerKey = ("pruning",)
 _DEAD_LETTERS_TIMER: TimerKey = ("dead-letters",)
 # How often to look for records that still wait for their dead letter, and to remind their leaders.
 DEAD_LETTERS_INTERVAL_MS = 30_000
-# A snapshot is written again, so that the log can be pruned, once it is this many records per share partition old.
+# A share partition gets a new snapshot when the log has grown by this many records per share partition since its last
+# one. The old part of the log can then be pruned.
 LOG_GROWTH_MAX = 2
 # The snapshot of a state with more batches than this is a "long snapshot", which is encoded in slices.
 BATCHES_AT_ONCE_MAX = 1000
@@ -67,9 +68,10 @@ class _Stored:
     batches: StateBatches
     snapshot_offset: int
     update_count: int = 0
-    # Whether records may wait for their dead letter.
+    # Whether some records may be ARCHIVING, which means that their dead letter is not written yet.
     may_have_dead: bool = False
-    # Whether a snapshot will be encoded in slices, and what has changed since that began.
+    # Whether a large snapshot of this state is waiting or being encoded in the background. `changes` collects the
+    # batches that change meanwhile, which are written as an update after the snapshot.
     has_long_snapshot: bool = False
     changes: list[StateBatch] = field(default_factory=list)
 
@@ -115,7 +117,8 @@ class ShareStateShard:
         self._next_offset = offset + 1
         stored = self._stored.get(record.partition)
         if isinstance(record, ShareUpdate):
-            # The start of the log may have updates whose snapshot was pruned. A later snapshot or deletion follows.
+            # Ignore an update without a state. The start of the log may have updates whose snapshot was pruned, and a
+            # later snapshot or deletion replaces them.
             if stored is not None:
                 stored.state = _updated(stored.state, record)
                 stored.batches.add(record.batches, record.start_offset)
@@ -158,7 +161,7 @@ class ShareStateShard:
     def loaded(self, decision: ShareDecision) -> None:
         decision.schedule(_PRUNING_TIMER, self._config.share_coordinator_state_topic_prune_interval_ms)
         decision.schedule(_DEAD_LETTERS_TIMER, DEAD_LETTERS_INTERVAL_MS)
-        # The previous coordinator may have failed before it deleted these states.
+        # Delete the states of deleted topics. The previous coordinator may have failed before it could do so.
         self.delete_topics(
             {each.topic_id for each in self._stored if not self._partition_count_of(each.topic_id)}, decision
         )
@@ -205,7 +208,8 @@ class ShareStateShard:
             self._run_later(self._encode_long_snapshot(partition, stored, now_ms))
 
     def _encode_long_snapshot(self, partition: SharePartitionId, stored: _Stored, now_ms: int) -> Steps[LaterRule]:
-        # Changes made while this snapshot waited for other snapshots are in `stored.batches`, which is encoded below.
+        # `stored.changes` must hold only what changes during the encoding. Earlier changes are already in
+        # `stored.batches`, which the snapshot encodes.
         stored.changes.clear()
         state = self._next_snapshot(stored.state, (), now_ms)
         encoded = yield from encode_in_slices(state, stored.batches)
@@ -214,7 +218,7 @@ class ShareStateShard:
 
     def _add_long_snapshot(self, decision: ShareDecision, *, snapshot: ShareSnapshot, stored: _Stored) -> None:
         if self._stored.get(snapshot.partition) is not stored:
-            return  # The state was replaced, deleted or loaded again.
+            return  # Drop the snapshot: while it was encoded, its state was replaced, deleted or loaded again.
         assert snapshot.state is not None
         state = stored.state
         update = ShareUpdate(
@@ -375,7 +379,8 @@ class ShareStateShard:
             batches=merge(batches, start_offset),
         )
         stored = self._stored[partition]
-        # A state with many batches gets snapshots less often. With delayed jobs, it can have tens of thousands.
+        # A state with many batches is expensive to write, so it gets snapshots less often. With delayed jobs, a state
+        # can have tens of thousands of batches.
         interval = max(self._config.share_coordinator_snapshot_update_records_per_snapshot, len(stored.batches))
         if stored.update_count < interval:
             return update

@@ -61,7 +61,7 @@ class StateBatches:
             _, first = known.popitem(0)
             known.update((rest.first_offset, rest) for rest in _from([first], start_offset))
         for batch in _from(batches, start_offset):
-            # Includes neighbours that only touch the batch, because they may become one with it.
+            # Find the known batches that overlap `batch`. Include directly adjacent ones, which may be merged with it.
             begin = known.bisect_left(batch.first_offset)
             if begin and known.peekitem(begin - 1)[1].last_offset >= batch.first_offset - 1:
                 begin -= 1
@@ -73,7 +73,8 @@ class StateBatches:
 def merge(batches: Iterable[StateBatch], start_offset: int = 0) -> tuple[StateBatch, ...]:
     """Sorted, disjoint batches with the states of `batches`, which may overlap each other."""
     found = _from(batches, start_offset)
-    if any(_touches(before, after) for before, after in pairwise(found)):  # usually not
+    # Usually the batches are already sorted and disjoint, and need no merging.
+    if any(_touches(before, after) for before, after in pairwise(found)):
         merged = StateBatches()
         merged.add(found, start_offset)
         return tuple(merged)

@@ -7,7 +7,8 @@ from millstream.broker.config.group_configs import GroupConfig
 NO_BACKOFF = "off"
 # Jitter makes a backoff shorter or longer by up to this fraction.
 JITTER = 0.2
-# The fractional parts of its multiples are spread evenly between 0 and 1, so they can replace random numbers.
+# The source of jitter, in place of random numbers: the fractional parts of this number's multiples are spread evenly
+# between 0 and 1.
 _GOLDEN_RATIO = 0.6180339887498949
 
 

@@ -29,7 +29,7 @@ NEW_TOPIC_CONFIGS = {GROUP_ENABLE: "true", "message.timestamp.type": "CreateTime
 WRITE_TIMEOUT_MS = 30_000
 # Added to WRITE_TIMEOUT_MS when waiting for the response, because a busy leader answers late.
 RESPONSE_MARGIN_MS = 5_000
-# Later versions identify topics by id.
+# The Produce version that dead letters are sent with. It is the last one that identifies topics by name.
 PRODUCE_VERSION = 12
 # How many share partitions may write dead letters at the same time. The others wait.
 WRITES_AT_ONCE = 50

@@ -55,7 +55,8 @@ LETTERS_AT_ONCE = 500
 RETRY_MS_MIN, RETRY_MS_MAX = 1_000, 30_000
 # With errors.deadletterqueue.drop.on.error.enable, records are lost after so many attempts, as in Kafka.
 ATTEMPTS_MAX = 5
-# Offset and length of a record take more bytes in a batch with others.
+# Extra bytes to allow for each record when a batch's size is estimated. A record's offset and length can take more
+# bytes in a large batch than in a batch of its own.
 RECORD_MARGIN_BYTES = 8
 HEADER_PREFIX = "__dlq.errors."
 
@@ -82,10 +83,9 @@ class _Originals:
 class DeadLetters:
     """The dead letters that one share partition has to write.
 
-    `confirm(records)` stores that these records are ARCHIVING. It returns an error if that is not possible.
-
-    `on_written(records)` is called when their dead letters are written, or lost. Both store something, and may close
-    the share partition. `on_idle` is called when no dead letters are left."""
+    `confirm(records)` stores at the share coordinator that these records are ARCHIVING, and returns an error code.
+    `on_written(records)` is called when their dead letters are written, or lost. Either callback may close the share
+    partition. `on_idle` is called when no dead letters are left."""
 
     def __init__(
         self,
@@ -158,7 +158,8 @@ class DeadLetters:
                 if attempts or not self._is_stored:
                     code = await self._confirm(chosen)
                     if not self._waiting:
-                        return  # Closed: another node leads by now, or the group has a new state.
+                        # The share partition was closed meanwhile: another node leads it, or the group has a new state.
+                        return
                     if code is not ErrorCode.NONE:
                         raise NotWritten("the share coordinator does not answer", is_transient=True)
                 written = await self._write(chosen)
@@ -217,7 +218,7 @@ class DeadLetters:
         if not name:
             raise NotWritten(f"the group has no dead letter queue any more: set {DEAD_LETTER_QUEUE}")
         if name == self._queues.name_of(self._identity.topic_id):
-            # Each record that the group rejects would come back to it without end.
+            # Refuse, because each dead letter would be delivered to the same group again, in an endless loop.
             raise NotWritten(f"the group reads {name}, its own dead letter queue")
         destination = await self._queues.find(name, self._identity.index)
         async with self._queues.writing:

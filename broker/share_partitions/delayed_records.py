@@ -53,15 +53,16 @@ class DelayedRecords:
         self._unchecked.append(span)
 
     def check_again(self) -> None:
-        """Make all records unchecked again, because the rule for due times has changed."""
+        """Mark all records as unchecked, so that their due times are read again."""
         unchecked = sorted(self.take_all())
         for span in unchecked:
             self.add_unchecked(span)
 
     def add_checked(self, last: int, delayed: Iterable[Delayed]) -> list[Span]:
-        """The due times of all unchecked records up to `last` are known now. `delayed` is sorted by offset.
+        """Store the due times that were read for the unchecked records up to offset `last`.
 
-        Returns those that can be delivered."""
+        `delayed` has the records that are not due yet, sorted by offset. Returns the other records, which can be
+        delivered now."""
         due: list[Span] = []
         remaining = deque(delayed)
         while self._unchecked and self._unchecked[0].first <= last:
@@ -111,7 +112,7 @@ class DelayedRecords:
         return taken
 
     def take_all(self) -> list[Span]:
-        """Remove everything."""
+        """Remove all unchecked and delayed records, and return their offset ranges."""
         taken = [*self._unchecked, *(Span(each.first, each.last) for each in self._by_due_time)]
         self._unchecked.clear()
         self._by_due_time.clear()

@@ -48,7 +48,9 @@ class _Deletions(NamedTuple):
 
 @dataclass(slots=True)
 class _Watched:
-    """The state of one watched share partition. `checked` is what the last complete check has covered."""
+    """The state of one watched share partition.
+
+    `checked` describes the log at the last complete check. Another check is needed when the log differs from it."""
 
     until_ms: int = 0
     checked: _Deletions | None = None
@@ -56,9 +58,10 @@ class _Watched:
 
 
 class DeletionWatch:
-    """Watches share partitions for deleted jobs.
+    """Watches share partitions for jobs that retention, DeleteRecords or compaction has deleted.
 
-    `led` selects the partitions that this node leads. `has_members` says whether a group reads here."""
+    `led` selects the partitions that this node leads. `has_members` says whether a group has members that read from
+    this node."""
 
     def __init__(
         self,
@@ -82,7 +85,7 @@ class DeletionWatch:
         self._slices = slices
         self._groups: dict[str, dict[TopicIdPartition, _Watched]] = {}
         self._watching: asyncio.Task[None] | None = None
-        # At most one check of each group runs.
+        # The running check of each group, by group id. A group has at most one.
         self._checks: dict[str, asyncio.Task[None]] = {}
 
     def close(self) -> None:

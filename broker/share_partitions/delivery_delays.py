@@ -44,9 +44,10 @@ CLOCK_CHECK_MS = 10_000
 
 
 class DeliveryDelays:
-    """Moves records between `locks` and its own index. `on_free` is called when records can be acquired.
+    """Holds back the jobs of one share partition until they are due, and then hands them to `locks` for delivery.
 
-    `on_dead` gets what to store for records that are given up, and the reason for their dead letters."""
+    `on_free` is called when records can be acquired. `on_dead` is called for jobs that are given up, with the state
+    batches to store and the reason for their dead letters."""
 
     def __init__(
         self,
@@ -76,13 +77,15 @@ class DeliveryDelays:
         self._skipped = skipped
         self._records = locks.delayed = DelayedRecords(locks.take_untouched())
         self._checking: asyncio.Task[None] | None = None
-        # When the last job of a batch is due, by the first offset. These batches were unpacked on a thread.
+        # A cache for `still_expired`: the latest due time in each batch, by the batch's first offset. A thread computes
+        # it for large or compressed batches.
         self._newest_due: dict[int, int] = {}
         self._unpacking: asyncio.Task[dict[int, int]] | None = None
         self._error: KafkaError | StorageError | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._wakes_at_ms = 0
-        # Warnings are logged once.
+        # Flags that keep three warnings from being repeated: too many delayed jobs, a due time beyond the topic's
+        # retention, and an unreadable delay header.
         self._was_full = self._has_warned = self._had_unreadable = False
 
     @property
@@ -110,7 +113,7 @@ class DeliveryDelays:
         self._locks.add_due(self._records.take_all())
 
     def check_again(self) -> None:
-        """Read all due times again, because they have changed."""
+        """Forget the known due times, so that they are read again. Needed when a test has skipped time."""
         self._records.check_again()
 
     def update(self, config: GroupConfig) -> None:
@@ -192,7 +195,7 @@ class DeliveryDelays:
         if not packed:
             return [span for span in found.expired if due[span.first] < oldest_ms]
         if self._unpacking is None:
-            # Keep only the entries that this read needs, so that the cache stays small.
+            # Shrink the cache of due times to the batches of this read, so that it stays small.
             self._newest_due = due
             unpacking = in_worker(newest_due_times, found.records, packed, delay_ms=delay_ms)
             self._unpacking = self._loop.create_task(unpacking, name=f"unpack-{self._name}")
@@ -235,7 +238,8 @@ class DeliveryDelays:
 
     def _wake(self) -> None:
         self._timer = None
-        # Drop deleted jobs first, because no fetch may have done so lately. Once freed, they would get no dead letter.
+        # Give up deleted jobs before freeing the due ones, because a deleted job that is freed gets no dead letter.
+        # Fetches do this too, but there may not have been one lately.
         self.drop_deleted(self._config)
         if self._free_due():
             self._on_free()
@@ -273,7 +277,8 @@ class DeliveryDelays:
             return
         error = checking.exception()
         if error is None or (isinstance(error, KafkaError) and error.code is ErrorCode.OFFSET_OUT_OF_RANGE):
-            return  # The next fetch follows the new start of the log.
+            # Nothing to report. OFFSET_OUT_OF_RANGE means that the log start has moved, which the next fetch handles.
+            return
         if not isinstance(error, KafkaError | StorageError):
             logger.error("cannot find the due times of %s", self._name, exc_info=error)
             error = KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, "the due times of the records are unknown")
@@ -356,5 +361,5 @@ class DeliveryDelays:
 
 
 def _is_short(header: BatchHeader) -> bool:
-    """Whether the records can be read on the event loop."""
+    """Whether the batch is small and uncompressed, so that decoding it does not block the event loop."""
     return header.compression is Compression.NONE and header.size_bytes <= DECODED_AT_ONCE_BYTES_MAX

@@ -28,7 +28,7 @@ from millstream.protocol.records import BatchHeader, Record, read_record_block, 
 DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME = "deliver-at", "deliver-after", "retry_topic-backoff-timestamp"
 _HEADERS = (DELIVER_AT, DELIVER_AFTER, SPRINGS_DUE_TIME)
 _NAMES = tuple(name.encode() for name in _HEADERS)
-# The year 5138. A larger number is not in ms.
+# The limit for a Unix time in ms, which is in the year 5138. A larger `deliver-at` number is read as µs or ns.
 TIME_MS_MAX = 10**14
 TEXT_BYTES_MAX = 64
 _NUMBER = re.compile(r"([-+]?\d+(?:\.\d*)?(?:e\+?\d\d?)?) ?(ms|s|m|min|h|d)?", re.ASCII | re.IGNORECASE)
@@ -50,7 +50,8 @@ class Delayed(NamedTuple):
 def find_delayed(data: Buffer, position: int, header: BatchHeader, *, delay_ms: int, now_ms: int) -> list[Delayed]:
     """The records of the batch at `position` that are not due at `now_ms`, and those that are UNREADABLE."""
     found: list[Delayed] = []
-    # Without a delay, a record is due at once, also if the clock of its producer is fast.
+    # Whether the group's delay holds back any record of the batch. A delay of 0 never does, even if the producer's
+    # clock is ahead and the timestamps are in the future.
     has_delay = delay_ms > 0 and header.max_timestamp + delay_ms > now_ms
     for record in _records_with_delay(data, position, header, has_delay=has_delay):
         stated_ms = _stated_time_ms(record)

@@ -21,7 +21,8 @@ SHOWN_MS = 600_000
 class Expired(NamedTuple):
     """The expired locks of one share partition.
 
-    `partition` is a name like `orders-0`, and `last_ms` a Unix time. `settings` are those at that time."""
+    `partition` is a name like `orders-0`. `last_ms` is the Unix time of the latest expiry. `settings` are the group's
+    share.member.max.record.locks and share.record.lock.duration.ms at that time."""
 
     partition: str
     records: int
@@ -34,7 +35,7 @@ class ExpiredLocks:
     def __init__(self, config_of: Callable[[str], GroupConfig], clock: Clock) -> None:
         self._config_of = config_of
         self._clock = clock
-        # In the order of their last expiry.
+        # The entries are ordered by the time of their latest expiry.
         self._by_id: dict[SharePartitionId, Expired] = {}
 
     def add(self, identity: SharePartitionId, partition: str, records: int) -> None:

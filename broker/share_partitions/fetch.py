@@ -30,10 +30,11 @@ logger = logging.getLogger(__name__)
 NOTHING = Fetched()
 # Partitions that a waiting request reads in one event-loop iteration.
 PARTITIONS_AT_ONCE = 50
-# The longest wait of a member that holds as many records as it may. franz-go fetches ahead, and cannot acknowledge
-# them before it has the response.
+# The longest wait of a fetch whose member already holds as many records as it may. It is short because franz-go fetches
+# ahead, and cannot acknowledge its records until that fetch is answered.
 FULL_MEMBER_WAIT_MS = 50
-# Errors that last until a log is repaired. Clients fetch again at once, so the response waits up to DAMAGE_WAIT_MS.
+# Errors that last until a log is repaired. A response with one of them is delayed by up to DAMAGE_WAIT_MS, because
+# clients would fetch again at once.
 DAMAGE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.KAFKA_STORAGE_ERROR)
 DAMAGE_WAIT_MS = 1000
 
@@ -78,7 +79,7 @@ class FetchCall:
         """Read the partitions of the session. Waits if there are no records, acknowledgements or errors to return."""
         wait_until_ms = self._clock.monotonic_ms() + max_wait_ms
         partitions = await self._slices.run(self._find_partitions())
-        # Nobody would close share partitions that are opened after the end of the session.
+        # Stop opening share partitions once the session has ended, because nothing would close them.
         during_session = takewhile(lambda _: not self._session.has_ended, partitions)
         opened = self._opened = await self._partitions.open(self._session.group_id, during_session)
         loading = [each.loaded for each in opened if not each.loaded.done()]
@@ -118,7 +119,7 @@ class FetchCall:
             if self._session.has_ended:
                 return  # Records acquired after the end of the session would not be released.
             if not share_partition.loaded.done():
-                continue  # The next request gets its records.
+                continue  # The share partition is still loading. A later request gets its records.
             topic_partition = (share_partition.identity.topic_id, share_partition.identity.index)
             try:
                 fetched = share_partition.fetch(self._session.member_id, self._limits)
@@ -236,7 +237,8 @@ class WaitingFetch(Deferred):
             partition.readers.subscribe(self._on_progress)
             share_partition.subscribe(self._on_free)
             if len(share_partitions) > PARTITIONS_AT_ONCE:
-                # Reading so many partitions may have yielded to the event loop, so check each one again.
+                # The first read of so many partitions may have yielded to the event loop, and records may have arrived
+                # before the subscriptions above. So read each partition again.
                 self._on_free(share_partition)
 
     def _on_progress(self, partition: Partition) -> None:

@@ -32,7 +32,7 @@ from millstream.wal import StorageError
 
 # How long one count may take. The next count continues where it stopped. Other nodes wait twice as long for the answer.
 READ_MS = 1000
-# Reads of the log before the jobs are counted again.
+# How many times one partition's log is read for due times before its job count is updated.
 READS_AT_ONCE = 8
 # How long due times are kept after the last request.
 KEPT_MS = 300_000
@@ -112,7 +112,9 @@ class JobCounter:
         config: GroupConfig,
         counted: dict[SharePartitionId, Jobs],
     ) -> bool:
-        """Put the present result into `counted`, and then read more due times. Returns whether it has read any."""
+        """Count the jobs of one share partition into `counted`, as far as their due times are known.
+
+        Then read more due times from the log. Returns True if it did, so that another call gives a better count."""
         loaded = self._loaded(identity)
         locks, jobs = (stored, Jobs(0, 0, 0, None)) if loaded is None else (loaded.locks, loaded.jobs)
         if locks is None:
@@ -159,7 +161,9 @@ class JobCounter:
 
 
 class _Known(NamedTuple):
-    """The delayed jobs in some offsets. The due times in `missing` are not read yet."""
+    """The delayed jobs that were found in some offset ranges.
+
+    `read` has the ranges whose due times were read, and `missing` those that are still to be read."""
 
     delayed: list[Delayed]
     jobs: int
@@ -169,9 +173,10 @@ class _Known(NamedTuple):
 
 
 class _DueTimes:
-    """The due times that were read in one partition.
+    """A cache of the due times that were read from one partition.
 
-    They are valid while `rule` stays the same. Callers hold `lock`."""
+    `rule` has the leader epoch and the settings under which they were read. If it changes, the cache is discarded.
+    Callers hold `lock`."""
 
     def __init__(
         self, rule: object, partition: Partition, remote_records: RemoteRecords | None, loop: asyncio.AbstractEventLoop
@@ -214,7 +219,8 @@ class _DueTimes:
             if self._log.remote is not None and self._log.remote.covers(offset):
                 await self._arrived.wait()
                 return offset - 1
-            self._read += missing  # Compaction has removed them.
+            # The log has no records at these offsets, because compaction has removed them. Count them as read.
+            self._read += missing
             return missing[-1].last
         hidden = set(scan(data, offset, aborted, records_max=sys.maxsize).hidden) if aborted else set()
         delayed, last = await in_worker(_find, data, hidden, config.share_delivery_delay_ms, skipped, now_ms)

@@ -86,7 +86,7 @@ class LogReader:
         return read.records, self._partition.log.aborted_transactions(offset, read.end_offset)
 
     def first_offset(self, config: GroupConfig, now_ms: int) -> int:
-        """Where a group begins to read that has never read from the partition."""
+        """The offset at which a group begins if it has never read the partition (share.auto.offset.reset)."""
         partition, reset = self._partition, config.share_auto_offset_reset
         end_offset = partition.end_offset(isolation_of(config))
         if reset == EARLIEST:
@@ -119,10 +119,12 @@ def require_intact(log: PartitionLog, records: bytes | memoryview, offset: int, 
         for _, fields in iterate_checked_batches(memoryview(records)):
             base_offset, last_offset_delta = fields[0], fields[6]
             if base_offset > next_offset and not expects_gaps:
-                # This batch may be too far ahead, or the one before it too far back.
+                # A gap in the offsets of an uncompacted log can mean a damaged base offset, in this batch or in the
+                # previous one. Check both.
                 if is_damaged_at(log, next_offset) or is_damaged_at(log, previous_offset):
                     raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "a batch has a wrong base offset")
-                expects_gaps = True  # the log was compacted earlier, or records were given up
+                # The gap is no damage: the log was compacted earlier, or has lost these records for good.
+                expects_gaps = True
             if next_offset - offset >= records_max:
                 return
             previous_offset, next_offset = next_offset, base_offset + last_offset_delta + 1
@@ -236,7 +238,9 @@ class Scan:
 
 
 def oldest_timestamp(config: GroupConfig, now_ms: int) -> int:
-    """Batches whose records are all older are not delivered (share.record.max.age.ms)."""
+    """The timestamp before which records are too old to be delivered (share.record.max.age.ms).
+
+    Returns NO_TIMESTAMP if there is no age limit."""
     return now_ms - config.share_record_max_age_ms if config.share_record_max_age_ms >= 0 else NO_TIMESTAMP
 
 

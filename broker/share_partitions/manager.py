@@ -97,7 +97,7 @@ class SharePartitionManager:
         return self._share_partitions.waiting_letters()
 
     def jobs(self, group_id: str) -> Mapping[SharePartitionId, Jobs]:
-        """The jobs of a group in the partitions that this broker leads, as far as members read them."""
+        """The job counts of a group in the partitions that this broker leads. Only jobs that fetches reached count."""
         return self._share_partitions.jobs(group_id)
 
     async def delayed_jobs(self) -> Mapping[str, int]:

@@ -33,9 +33,10 @@ _LIBRDKAFKA = ("librdkafka", "confluent-kafka")
 
 @dataclass(slots=True)
 class _Lowered:
-    """The lowered limit of one member.
+    """The lowered limit of one member: it may hold `records` records.
 
-    `filled` is when the member got as many records as it may hold, and their number. None if it got fewer."""
+    `filled` is the time at which a fetch gave the member all that it may hold, and the number of records that it then
+    held. None if it got fewer."""
 
     records: int
     has_expired: bool = False
@@ -44,7 +45,7 @@ class _Lowered:
 
 class MemberLimits:
     def __init__(self) -> None:
-        # By group and member.
+        # The lowered limits, by group id and member id.
         self._lowered: dict[tuple[str, str], _Lowered] = {}
 
     def of(self, group_id: str, member_id: str, config: GroupConfig) -> int | None:
@@ -86,7 +87,9 @@ class MemberLimits:
             return
         (filled_at_ms, count), lowered.filled = lowered.filled, None
         in_time = count * config.share_record_lock_duration_ms // (2 * max(1, now_ms - filled_at_ms))
-        # Slowness alone never lowers the limit below FIRST_RECORDS: the member may take as long for one as for many.
+        # The new limit is `in_time`, the number of records that the member would finish in half a lock duration. It at
+        # most doubles. It does not sink below FIRST_RECORDS here, because a slow member may need as long for one record
+        # as for many.
         lowered.records = min(max(in_time, min(lowered.records, FIRST_RECORDS)), 2 * lowered.records)
         if lowered.records >= config.share_partition_max_record_locks:
             self.forget(group_id, member_id)

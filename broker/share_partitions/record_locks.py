@@ -128,7 +128,8 @@ class RecordLocks:
         self._ranges = RecordRanges()
         for first, last, state, delivery_count in merge(batches, start_offset):
             if first > self.end_offset:
-                # These were acquired, and their result was never stored.
+                # The stored state has a gap here: these records were acquired, but no result was stored. Make them
+                # available again.
                 self._ranges.add(RecordRange(self.end_offset, first - 1))
             if state not in FINISHED:
                 self._ranges.add(RecordRange(first, last, _STATES[state], delivery_count))
@@ -182,7 +183,9 @@ class RecordLocks:
     # --- acquiring ---------------------------------------------------------------------------------------------
 
     def may_grow(self, config: GroupConfig) -> bool:
-        """Whether records after `end_offset` can be acquired. Never with delays, see `add_new`."""
+        """Whether new records from `end_offset` on can be acquired without exceeding the limit of locks.
+
+        Always False if the group delays jobs, because their due times must be read first, see `add_new`."""
         return self.delayed is None and self.end_offset - self.start_offset < config.share_partition_max_record_locks
 
     def acquire(
@@ -215,7 +218,7 @@ class RecordLocks:
             batch = _batch_of(batches, records.first)
             is_suspect = records.delivery_count >= suspect_count(config)
             if batch is None or (is_suspect and acquired):
-                break  # Suspect records are delivered alone next time.
+                break  # Records that may crash their consumer are not mixed with others. A later call acquires them.
             last = min(records.first + missing - 1, batches[-1].last)
             if is_suspect:
                 last = min(last, records.first + _suspect_size(records.delivery_count, batch, config) - 1)
@@ -260,7 +263,7 @@ class RecordLocks:
         return merge(archived)
 
     def _extend(self, batches: Sequence[Span], config: GroupConfig) -> None:
-        """Add new records, up to the limit."""
+        """Make the new records in `batches` available, as far as `share.partition.max.record.locks` allows."""
         if self.delayed is None:
             self._extend_to(min(batches[-1].last + 1, self.start_offset + config.share_partition_max_record_locks))
 
@@ -433,7 +436,9 @@ class RecordLocks:
         return any(each.state is RecordState.ACQUIRED for each in self._ranges.within(Span(0, offset - 1)))
 
     def _extend_to(self, end_offset: int) -> None:
-        """Add new records up to `end_offset`. With delays, the caller has used `add_new`."""
+        """Make the new records before `end_offset` available.
+
+        If the group delays jobs, the caller must first call `add_new`, so that no job becomes available early."""
         if end_offset > self.end_offset:
             self._ranges.add(RecordRange(self.end_offset, end_offset - 1))
             self.end_offset = end_offset
@@ -464,7 +469,7 @@ class RecordLocks:
         return [each for each in in_log if each.first <= each.last]
 
     def add_new(self, end_offset: int) -> None:
-        """With delays, add the new records before `end_offset` as unchecked: their due times are not read yet."""
+        """If the group delays jobs, add the new records before `end_offset` as unchecked: with unknown due times."""
         if self.delayed is not None and end_offset > self.end_offset:
             self.delayed.add_unchecked(Span(self.end_offset, end_offset - 1))
             self.end_offset = end_offset

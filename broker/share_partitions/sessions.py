@@ -55,7 +55,7 @@ class ShareSession:
     connection: Session
     epoch: int = 1
     has_ended: bool = False
-    # The partitions that the last request has added. Its response names them, even if they have no news.
+    # The partitions that the last request has added. Its response lists them, even without records or errors.
     added: Collection[TopicIdPartition] = ()
 
     def in_turn(self) -> list[TopicIdPartition]:
@@ -186,7 +186,7 @@ class ShareMembers:
         self._partitions = partitions
         self._loop = loop
         self._slices = slices
-        # Ended sessions whose changes are being stored.
+        # For each ended session: the task that waits until the release of its records is stored.
         self._settling: dict[ShareSession, asyncio.Task[None]] = {}
 
     async def acknowledge(

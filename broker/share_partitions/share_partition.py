@@ -48,13 +48,13 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-# With delays, a fetch reads this many bytes per due job, but always at least one whole batch.
+# If the group delays jobs, a fetch reads this many bytes for each due job, but always at least one whole batch.
 DUE_RECORD_BYTES = 1024
 
 
 @dataclass(slots=True)
 class FetchLimits:
-    """What one fetch may still take from all partitions. It shrinks with each of them."""
+    """The records and bytes that one ShareFetch request may still take. They shrink as each partition is read."""
 
     records: int
     size_bytes: int
@@ -64,10 +64,13 @@ class FetchLimits:
 
 
 class Jobs(NamedTuple):
-    """How many jobs are delayed, are in work, and wait for their next attempt.
+    """The job counts of one share partition.
 
-    `next_due_ms` is the Unix time at which the first delayed one is due. `unfinished` also includes the waiting ones,
-    if they were counted. Without `is_complete`, some of those may be delayed: their due times are not read yet."""
+    `delayed` jobs are not due yet, `in_work` ones are held by members, and `retried` ones wait for a backoff to end.
+    `next_due_ms` is the Unix time at which the first delayed job is due.
+
+    `unfinished` is the total, including jobs that wait for a member, or None if it was not counted. `is_complete` is
+    False while some due times are not read yet, so that `delayed` may be too low."""
 
     delayed: int
     in_work: int
@@ -172,7 +175,7 @@ class SharePartition:
         If the group has never read from the partition, this chooses where it begins. `loaded` is then not done
         before `store_start`."""
         if self.error is not ErrorCode.NONE:
-            return  # It was closed in the meantime.
+            return  # This share partition was closed while its state was being read.
         code = ErrorCode(stored.error_code)
         if code is not ErrorCode.NONE:
             self.close(error_for_clients(code))
@@ -187,7 +190,7 @@ class SharePartition:
                 logger.error("cannot look up where %s begins in %s: %s", self.identity.group_id, self.partition, error)
                 self.close(ErrorCode.KAFKA_STORAGE_ERROR)
             return
-        # After an unclean election, the log may be shorter than before.
+        # Ignore stored state beyond the end of the log. After an unclean election, the log may be shorter than before.
         end_offset = max(self.partition.log.log_end_offset, self.partition.log.log_start_offset)
         batches = [each for each in decoded_batches(stored.state_batches) if each.last_offset < end_offset]
         self._locks = RecordLocks(min(start_offset, end_offset), batches)
@@ -197,7 +200,7 @@ class SharePartition:
     def load_after(
         self, search: asyncio.Future[TimestampOffset | None], stored: ReadShareGroupStateResponsePartitionResult
     ) -> None:
-        """Called when `search_remote` has ended."""
+        """Call `load` with the result of `search_remote`, or close the share partition if that search failed."""
         error = search.exception()
         if error is None:
             self.load(stored, search.result())
@@ -274,7 +277,7 @@ class SharePartition:
         offset, is_first = self._locks.next_offset, not fetched.acquired
         records_max, max_bytes = limits.records, limits.size_bytes
         if self._delays is not None:
-            # Jobs that are due can be far apart, so this reads only the next ones.
+            # Read only the next contiguous range of due jobs, because the one after it can be far ahead in the log.
             records_max = min(records_max, self._locks.next_size)
             max_bytes = min(max_bytes, records_max * DUE_RECORD_BYTES)
         needs_batch = is_first or self._delays is not None
@@ -316,7 +319,7 @@ class SharePartition:
         limits.size_bytes -= len(records)
         limits.records -= sum(last - first + 1 for first, last, _ in acquired)
         limits.ranges -= len(acquired)
-        # Records that may crash their consumer come alone.
+        # Records with many failed deliveries may crash their consumer, so no further records join them in the response.
         is_suspect = acquired[-1].delivery_count > suspect_count(config)
         # If the last batch has more records, the next request gets them: a response must not have a batch twice.
         batch_end = found.batches[found.index_of(acquired[-1].last_offset)].last
@@ -375,7 +378,8 @@ class SharePartition:
         try:
             change = await self._slices.run(self._locks.acknowledge(member_id, acknowledgements, config, now_ms))
         finally:
-            # The timer ignores locks whose acknowledgement is in progress. After an error they need it again.
+            # Restart the timer for lock expiry. It ignores locks while they are being acknowledged, so after an error
+            # it would miss them.
             self._schedule_unlocking()
         if change.batches:
             # Not cancelled with the request, because the change must be completed or undone.
@@ -386,7 +390,8 @@ class SharePartition:
     async def _apply(self, change: Change) -> ErrorCode:
         code = await self._store(change.batches)
         if self.error is not ErrorCode.NONE:
-            # The state may have been loaded again before this was stored, even by this node at the same leader epoch.
+            # This share partition was closed during the write, so report failure. Its successor may have loaded the
+            # state before the write was stored, even on this node and in the same leader epoch.
             return ErrorCode.FENCED_LEADER_EPOCH
         if code is ErrorCode.NONE:
             self._locks.complete(change)
@@ -430,7 +435,8 @@ class SharePartition:
         self._notify()
         await self.stored.settled()
         if self.error is ErrorCode.NONE and self.stored.start_offset < self._locks.start_offset:
-            # The change could not be stored, or all deleted records were finished.
+            # Store the new start offset. No write has done so: one failed, or all deleted records were finished already
+            # and needed none.
             await self.stored.begin(self._store(()))
         # Failures are detected by counting failed writes. The stored start offset cannot show them, because it can stay
         # before holes and before records that wait for their dead letter.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class SkippedTime(NamedTuple):
-    """Time that a test has skipped. For records that were written before `at_ms`, it is `ms` later."""
+    """Time that a test has skipped. Records that were written up to `at_ms` are treated as `ms` older."""
 
     at_ms: int
     ms: int

@@ -22,9 +22,10 @@ from millstream.protocol.messages.share_group_state import (
     WriteShareGroupStateRequestPartitionData,
 )
 
-# The coordinator has a newer state, or the state of a newer leader. This one must be loaded again.
+# Errors which mean that the share coordinator has a newer state, or knows a newer leader. The share partition must then
+# be loaded again.
 FENCED = (ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.FENCED_STATE_EPOCH)
-# The group or the topic was deleted.
+# Errors which mean that the share coordinator has no state, because the group or the topic was deleted.
 WITHOUT_STATE = (ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _NOT_READY = (
     ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -52,7 +53,7 @@ class StoredState:
         self._changes: set[asyncio.Task[ErrorCode]] = set()
 
     def load(self, stored: ReadShareGroupStateResponsePartitionResult) -> None:
-        """Continue the state that the coordinator returned."""
+        """Take the state epoch and the start offset from the share coordinator's response."""
         self._epoch = stored.state_epoch
         self.start_offset = stored.start_offset
 

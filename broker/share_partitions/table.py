@@ -100,7 +100,8 @@ class SharePartitionTable:
             identity = SharePartitionId(group_id, partition.topic_id, partition.index)
             found = self._by_id.get(identity)
             if found is not None and found.is_unused:
-                # Load it again: while it had no members, its group may have been deleted and created again.
+                # Replace an unused share partition with a freshly loaded one: while it had no members, its group may
+                # have been deleted and created again.
                 found.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
                 found = None
             if found is None:
@@ -191,7 +192,9 @@ class SharePartitionTable:
             share_partition.pass_time(ms)
 
     def close_group(self, group_id: str) -> None:
-        """Close the share partitions of a group after its last session here: its stored state may now be reset."""
+        """Close the share partitions of a group whose last session on this broker has ended.
+
+        They must not stay cached, because the stored state of a group without members can be reset."""
         for share_partition in self.of_group(group_id):
             share_partition.close_when_unused()
 

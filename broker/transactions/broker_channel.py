@@ -18,7 +18,8 @@ from millstream.protocol.messages.transactions import (
 # The newest versions that this node sends. Older nodes get older ones.
 WRITE_TXN_MARKERS_VERSION = 2
 ADD_PARTITIONS_VERSION = 5
-# A marker waits for the in-sync replicas. After this time, the coordinator looks up the leader again.
+# The timeout of WriteTxnMarkers, which includes the wait for the in-sync replicas. After a timeout, the coordinator
+# looks up the partition's leader again.
 MARKERS_TIMEOUT_MS = 30_000
 VERIFICATION_TIMEOUT_MS = 5_000
 

@@ -27,7 +27,7 @@ class CountedTransactions(Protocol):
     """The transactional ids of one partition of `__transaction_state`."""
 
     transactions: dict[str, Transaction]
-    # The partitions of all its transactions that are not complete.
+    # The total number of partitions in all of `transactions` that are not complete.
     open_partition_count: int
 
 

@@ -94,7 +94,8 @@ class MarkerWriter:
             on_written(self._absence(topic, index))
             return
         if partition.mirror and partition.is_leader:
-            # A mirrored partition has the markers of its source. No transaction of this cluster could write to it.
+            # Skip the marker and report success. A mirrored partition is read-only, so no transaction of this cluster
+            # has written to it. Its markers come from the source cluster.
             on_written(ErrorCode.NONE)
             return
         try:

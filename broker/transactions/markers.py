@@ -44,15 +44,18 @@ logger = logging.getLogger(__name__)
 
 # Pause before a marker is tried again.
 RETRY_S = 0.1
-# Markers in one request. More wait for the next one.
+# The most markers in one WriteTxnMarkers request. Any others wait for the next request.
 MARKERS_PER_REQUEST = 1000
-# Markers that are appended on this node in one event-loop iteration.
+# The most local partitions that get their marker in one event-loop iteration.
 PARTITIONS_AT_ONCE = 200
 _FENCED = (ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_COORDINATOR_FENCED)
 
 
 class Lane(Enum):
-    """One of the two connections that carry markers to a broker. Requests in one lane do not wait for the other."""
+    """One of the two connections that carry markers to a broker.
+
+    SLOW is for partitions whose last marker timed out, so that they do not delay the other partitions, which use
+    PROMPT."""
 
     PROMPT = "prompt"
     SLOW = "slow"
@@ -103,7 +106,7 @@ class MarkerSender:
         self._loop = loop
         self._jobs: dict[int, dict[str, _Job]] = {}
         self._destinations: dict[tuple[int, Lane], _Destination] = {}
-        # Partitions whose last marker was not committed in time.
+        # Partitions whose last marker was not committed in time. Their markers use a separate connection (`Lane.SLOW`).
         self._slow: set[TopicPartition] = set()
         self._retries: set[asyncio.TimerHandle] = set()
 

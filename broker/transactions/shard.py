@@ -26,14 +26,15 @@ _COMPLETION = "completion"
 _NEXT = "next"
 # Pause before the coordinator repeats a record that could not be appended, and that no client would request again.
 APPEND_RETRY_MS = 1000
-# How long a producer may wait with the next transaction for the markers of the previous one. Usually they take a few
-# milliseconds. With an error, clients would wait longer: librdkafka and Java repeat the request after 20 ms.
+# How long the first request of a new transaction may wait for the markers of the producer's previous transaction. The
+# markers usually take a few milliseconds. Waiting is faster than an error, after which librdkafka and Java pause for 20
+# ms.
 NEXT_TRANSACTION_WAIT_MS = 100
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedTransaction:
-    """A decision that is committed. Every partition of it needs a marker."""
+    """A transaction whose outcome (commit or abort) is committed to the log. Each of its partitions needs a marker."""
 
     transactional_id: str
     transaction: Transaction
@@ -101,7 +102,8 @@ class TransactionShard:
             elif transaction.state.is_prepared:
                 prepared.append(PreparedTransaction(transactional_id, transaction, self._coordinator_epoch))
 
-        # These decisions are committed: the coordinator only loads committed records.
+        # Sending the markers at once is safe: the outcomes of these transactions are final, because the coordinator
+        # loads only committed records.
         for each in prepared:
             self._send_markers(each)
 
@@ -294,8 +296,8 @@ class TransactionShard:
         self._change(transactional_id, rules.complete(transaction, decision.now_ms), decision)
         self._retry_if_refused((_COMPLETION, transactional_id), decision)
         if transactional_id in self._waiting:
-            # Begin the waiting transaction without waiting for this commit, so that one sync covers the records of
-            # both.
+            # Begin the producer's next transaction right after the completion record is appended, so that one disk sync
+            # covers both records.
             decision.then = partial(self._begin_next, transactional_id)
 
     def _wait_for_completion(

@@ -35,8 +35,8 @@ NO_PRODUCER_EPOCH = -1
 # The last epoch that a producer gets. The next one only occurs in markers, and fences the producer.
 PRODUCER_EPOCH_MAX = 0x7FFE
 
-# Levels of the feature transaction.version, and the generation of a client in Kafka's records. Level 1 only changes the
-# format of records.
+# The two generations of transactional clients. Their numbers are those in Kafka's records, and also the levels of the
+# feature transaction.version. Level 1 has no name here, because it only changes the format of records.
 V1, V2 = 0, 2
 
 
@@ -84,7 +84,7 @@ class Transaction:
 
     @property
     def needs_new_producer_id(self) -> bool:
-        """Whether the next epoch has to belong to another producer id, because those of the present id are used up."""
+        """Whether the epochs of the current producer id are used up, so that the next epoch needs a new producer id."""
         return self.producer_epoch >= PRODUCER_EPOCH_MAX
 
     @property
@@ -140,7 +140,10 @@ def new_producer_id(
 
 
 def bump_epoch(transaction: Transaction, timeout_ms: int, now_ms: int, *, keep_last: bool) -> Transaction:
-    """The next epoch of the same producer id. `keep_last`: a retry of the same request gets the same epoch again."""
+    """The state with the next epoch of the same producer id.
+
+    With `keep_last`, the old epoch is remembered, so that a retry of the request is recognised and gets the same new
+    epoch."""
     assert not transaction.needs_new_producer_id, transaction
     return Transaction(
         transaction.producer_id,
@@ -246,8 +249,8 @@ def end_and_bump(
     An abort is valid without an open transaction: the producer may not know whether its records began one."""
     if transaction is not None:
         if transaction.state.is_prepared:
-            # Before `check_producer`: the request may already use `next_producer_id`, which is valid only after the
-            # markers.
+            # This check comes before `check_producer`, which would reject a request that already uses
+            # `next_producer_id`. That id becomes valid only when the markers are written.
             raise concurrent_transactions()
         if is_retry(transaction, (producer_id, producer_epoch)):
             return _end_again(transaction, producer_id, committed, new_producer_id, now_ms)

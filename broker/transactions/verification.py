@@ -44,11 +44,11 @@ PRODUCE_V2_MIN_VERSION = 12
 OFFSETS_V2_MIN_VERSION = 5
 _TOPIC_ID_MIN_VERSION = 13
 
-# In a record batch: attributes at 21; producer id, epoch and base sequence at 43.
+# Fields of a record batch header: the attributes are at byte 21. Producer id, epoch and base sequence begin at byte 43.
 _ATTRIBUTES = Struct(">h")
 _PRODUCER = Struct(">qhi")
 
-# By topic name, or by topic id since Produce v13.
+# A partition in a Produce request: the topic's name (its id since Produce v13), and the partition index.
 PartitionKey: TypeAlias = tuple[str | bytes, int]
 
 # Pauses before a partition is added again. Kafka waits up to 100 ms, too.
@@ -65,7 +65,9 @@ class Unverified:
 
 
 class TransactionVerifier:
-    """Asks `transactions` if this node coordinates the transaction, and otherwise the coordinator over `channel`."""
+    """Checks with the transaction coordinator that a producer may write to partitions.
+
+    `transactions` is the coordinator on this node. `channel` reaches the coordinators on other nodes."""
 
     def __init__(
         self,

@@ -75,8 +75,8 @@ class ClassicGroup:
         self.pending_members: set[str] = set()
         # Members that joined the current generation, but have not sent SyncGroup yet.
         self.pending_sync: set[str] = set()
-        # The first rebalance of an empty group waits for more members. These say whether it is under way, how long the
-        # current wait is, and how much longer it may be extended.
+        # The first rebalance of an empty group waits for more members. These fields say whether that rebalance is under
+        # way, how long the current wait is, and by how much the wait may still be extended.
         self.is_initial_rebalance = False
         self.initial_delay_ms = 0
         self.initial_remaining_ms = 0
@@ -125,7 +125,10 @@ class ClassicGroup:
         return self.subscribed_topics if self.members and self.subscribed_topics else frozenset()
 
     def is_subscribed_to(self, topic: str) -> bool:
-        """Consumers with unknown subscriptions count as subscribed to all topics, so that no used offset is deleted."""
+        """Whether any member subscribes to the topic.
+
+        Consumers whose subscriptions cannot be decoded count as subscribed to all topics, so that no offset in use is
+        deleted."""
         if self.subscribed_topics is None:
             return self.is_consumer_group
         return topic in self.subscribed_topics
@@ -185,7 +188,7 @@ class ClassicGroup:
         self.check_generation(generation_id)
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
-        """Does nothing: anybody may read the offsets of a classic group."""
+        """Accept every OffsetFetch request: anybody may read the offsets of a classic group."""
 
     def check_offset_deletion(self) -> None:
         if not self.is_empty and not self.is_consumer_group:

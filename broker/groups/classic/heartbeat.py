@@ -49,12 +49,12 @@ from millstream.protocol.messages.groups import (
 logger = logging.getLogger(__name__)
 
 
-# Limits the work in one event-loop iteration to a few milliseconds.
+# The most members that are handled in one event-loop iteration, which keeps the iteration to a few milliseconds.
 MEMBERS_AT_ONCE = 500
-# Assignment strategies that one member of a group may offer. Clients have a handful.
+# The most protocols (assignment strategies) that one JoinGroup request may offer. Real clients offer a handful.
 PROTOCOLS_MAX = 1000
-# The metadata of all protocols of one member. A group with more cannot be stored, but it would stay in memory until the
-# session timeout.
+# The most bytes of protocol metadata in one JoinGroup request. A larger request is refused: its metadata could not be
+# written to the log, but would take up memory until the member's session expires.
 PROTOCOLS_BYTES_MAX = 2 * 1024 * 1024
 
 
@@ -130,7 +130,8 @@ class ClassicGroups:
         try:
             response: HeartbeatResponse = await self._runtime.ask_assigned(request.group_id, rule)
         except KafkaError as error:
-            # Sessions do not expire while the coordinator is loading. An error would make old clients rejoin.
+            # Report success while the coordinator is loading: no session expires during that time, and an error would
+            # make old clients rejoin.
             loading = error.code is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
             return HeartbeatResponse(error_code=ErrorCode.NONE if loading else error.code)
         return response
@@ -278,7 +279,7 @@ def _answer_syncs(group: ClassicGroup, decision: GroupDecision) -> None:
     assert group.state is GroupState.STABLE, f"a replayed assignment left the group {group.state}"
     for member_id, reply in group.syncing.items():
         decision.reply(reply, _assignment(group, member_id))
-        # An expired session was ignored while the sync was waiting, so the timeout restarts now.
+        # Restart the member's session timer. If the timer expired while the SyncGroup request waited, it was ignored.
         expect_heartbeat(group, group.members[member_id], decision)
     group.syncing.clear()
 

@@ -88,10 +88,11 @@ def _has_space_for(group: ClassicGroup, joiner: Joiner) -> bool:
     if group.state is GroupState.EMPTY:
         return True
     if not member_id and joiner.request.group_instance_id in group.static_members:
-        # A restarted static member takes its own place, so a full group accepts it. Kafka would reject it.
+        # A restarted static member replaces its former self, so even a full group accepts it. Kafka would reject it.
         return True
     if group.state is GroupState.PREPARING_REBALANCE:
-        # Count the members that have joined. If the limit was lowered, the last members to join are rejected.
+        # During a rebalance, count only the members that have rejoined. If group.max.size was lowered, the last members
+        # to rejoin are rejected.
         return member_id in group.joining or len(group.joining) < joiner.group_max_size
     return member_id in group.members or len(group.members) < joiner.group_max_size
 
@@ -187,7 +188,8 @@ def _update(group: ClassicGroup, joiner: Joiner, decision: GroupDecision, member
 def _wait_for_rebalance(group: ClassicGroup, joiner: Joiner, decision: GroupDecision, member_id: str) -> None:
     superseded = group.joining.get(member_id)
     if superseded is not None:
-        # The client has given up on its earlier request, but every request needs a response.
+        # This join replaces an earlier one that still waits. The client has given up on the earlier request, but every
+        # request needs a response.
         decision.reply(superseded, JoinGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS, member_id=member_id))
     group.joining[member_id] = joiner.reply
 

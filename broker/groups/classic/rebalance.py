@@ -19,8 +19,9 @@ logger = logging.getLogger(__name__)
 # Kafka's NewMemberJoinTimeoutMs: a new member does not know its member id yet, so it cannot send heartbeats while its
 # join is waiting.
 NEW_MEMBER_JOIN_TIMEOUT_MS = 5 * 60 * 1000
-# Minimum delay before the end of a join phase is tried again. It fails if the record of an empty generation cannot be
-# appended, or if only absent static members are left. Their rebalance timeout may be 0.
+# Minimum delay before the coordinator tries again to end a join phase. An attempt fails if the record of an empty
+# generation cannot be appended, or if only absent static members are left. The rebalance timeout alone is no safe
+# delay, because it may be 0.
 JOIN_RETRY_MS = 1000
 
 
@@ -76,7 +77,8 @@ def refuse_syncs(group: ClassicGroup, decision: GroupDecision, code: ErrorCode) 
         member.assignment = b""
     for member_id, reply in group.syncing.items():
         decision.reply(reply, SyncGroupResponse(error_code=code))
-        # An expired session was ignored while the sync was waiting. Restart the timeout, to notice a crashed member.
+        # Restart the member's session timer, to notice if the member has crashed. If the timer expired while the
+        # SyncGroup request waited, it was ignored.
         expect_heartbeat(group, group.members[member_id], decision)
     group.syncing.clear()
 

@@ -45,7 +45,9 @@ class TargetAssignment:
 
 @dataclass(frozen=True, slots=True)
 class Unassigned(DataNeeded):
-    """The reply to a request that must be repeated with the target assignment of a large group. `steps` compute it."""
+    """A rule's reply if a large group first needs a new target assignment.
+
+    The caller runs `steps` to compute the assignment, and then runs the rule again with the result."""
 
     steps: Steps[TargetAssignment]
 
@@ -77,15 +79,16 @@ def assign_target(
     group = draft.group
     if group.epoch <= group.assignment_epoch:
         return None
-    # The difference is negative if a coordinator whose clock is ahead made the last assignment.
+    # Wait for `interval_ms` between two assignments. Do not wait if the last one seems to be in the future, which
+    # happens if a coordinator whose clock is ahead made it.
     if 0 <= now_ms - group.assigned_ms < interval_ms:
         return None
     if group.size() <= group.size_at_once:
         _write(draft, finish(compute(group)), now_ms)
     elif computed is None or member_id not in computed.member_ids:
         return Unassigned(compute(group.copy()))
-    # If `computed` includes the member but was not usable, the group has changed again. The next heartbeat of any
-    # member computes a new assignment.
+    # A large group also gets here if `computed` includes the member, but the group has changed since it was computed.
+    # Do not compute again for this request: the next heartbeat of any member does that.
     return None
 
 

@@ -25,7 +25,7 @@ logger = logging.getLogger(__name__)
 
 # The epoch of a new group. Its first member raises it, and so gets epoch 2, as in Kafka.
 FIRST_EPOCH = 1
-# How soon a decision of a timer is repeated if its records could not be written.
+# The delay before a timer's action is repeated, if its records could not be written.
 RETRY_MS = 1_000
 
 # The kinds of timers that remove a member. `_REASONS` says why. A timer's key also has the ids of the group and the
@@ -75,7 +75,8 @@ class AssignedGroup(ABC, Generic[M, A]):
         # Member ids by instance id. Share groups have none.
         self.static_members: dict[str, str] = {}
         self.targets: dict[str, frozenset[A]] = {}
-        # Not replicated: the topics for which `metadata_hash` was last checked.
+        # Not replicated: the cluster's topics when `metadata_hash` was last checked. While they stay the same object,
+        # the hash need not be computed again.
         self.topics_seen: Mapping[str, TopicImage] | None = None
 
     def copy(self) -> Self:
@@ -159,7 +160,7 @@ class AssignedGroup(ABC, Generic[M, A]):
 
     @abstractmethod
     def member_record(self, member: M) -> PartRecord:
-        """The MEMBER record: what the member says about itself."""
+        """The MEMBER record, with the details that the member sends in its heartbeats, such as its client id."""
 
     @abstractmethod
     def assignment_record(self, member: M) -> PartRecord:
@@ -197,7 +198,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         ]
 
     def other_tombstones(self) -> Iterable[PartRecord]:
-        """The records that delete the parts that only groups with this protocol have."""
+        """The tombstones for records that are specific to one group protocol, such as a streams group's topology."""
         return ()
 
     # --- replay ------------------------------------------------------------------------------------------------------
@@ -269,7 +270,7 @@ class AssignedGroup(ABC, Generic[M, A]):
     def _read_target(self, value: Any) -> frozenset[A]: ...
     @abstractmethod
     def _replay_other(self, name: str, value: Any) -> None:
-        """Apply a record of the part that only groups with this protocol have."""
+        """Apply a record that is specific to one group protocol, such as a streams group's topology."""
 
     # --- members that leave or do not respond ------------------------------------------------------------------------
 
@@ -287,13 +288,13 @@ class AssignedGroup(ABC, Generic[M, A]):
         draft = Draft(self, decision)
         for member_id in member_ids:
             draft.write(*self.member_tombstones(member_id))
-            # If the records cannot be written, the member stays in the group. The session timer keeps running, and
-            # removes it.
+            # Cancel only the revocation timer. The session timer keeps running, so that it removes the member later if
+            # these records cannot be written.
             decision.cancel((REVOCATION, self.group_id, member_id))
         update_epoch(draft, group_config, is_changed=True)
 
     def start_timers(self, group_config: GroupConfig, decision: GroupDecision) -> None:
-        """Start the timers of all members. After loading, each has its full time again to find the new coordinator."""
+        """Start the timers of all members. Each gets its full timeout, to have time to find a new coordinator."""
         for member_id, member in self.members.items():
             decision.schedule((SESSION, self.group_id, member_id), self.session_timeout_ms(member, group_config))
             if member.state is MemberState.UNREVOKED:
@@ -338,7 +339,7 @@ class Draft(Generic[G]):
 
 
 def update_epoch(draft: Draft[G], group_config: GroupConfig, *, is_changed: bool) -> None:
-    """Begin a new group epoch if the subscription of a member has changed, or a topic."""
+    """Begin a new group epoch if the caller changed the group (`is_changed`), or if a topic of the group changed."""
     group, topics = draft.group, draft.group.cluster_topics()
     if not is_changed and group.topics_seen is topics:
         return

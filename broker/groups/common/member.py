@@ -15,7 +15,7 @@ LEAVE_FOR_NOW_EPOCH = -2
 
 
 def sender_problem(instance_id: str | None, rack_id: str | None, epoch: int) -> str | None:
-    """What is wrong with these fields of a heartbeat, if anything."""
+    """The error message if these fields of a heartbeat are invalid."""
     if instance_id == "":
         return "the instance id is empty"
     if rack_id == "":
@@ -78,7 +78,7 @@ class AssignedMember(Generic[A]):
         return self.state is MemberState.STABLE and self.epoch == assignment_epoch
 
     def leaving_for_now(self) -> Self:
-        """The state of a static member that has stopped and may return. It has nothing left to give up."""
+        """A copy of this static member after it has left temporarily. It keeps its assignment, and revokes nothing."""
         return replace(self, epoch=LEAVE_FOR_NOW_EPOCH, state=MemberState.STABLE, revoking={})
 
     def without_assignment(self) -> Self:

@@ -109,7 +109,9 @@ class ReconcilingGroup(AssignedGroup[M, A]):
             raise _stale(member)
 
     def check_offset_deletion(self) -> None:
-        """Does nothing. The coordinator knows all subscriptions, so only offsets of subscribed topics are refused."""
+        """Accept every OffsetDelete request for this group.
+
+        The coordinator knows all subscriptions, so it refuses only the offsets of subscribed topics."""
 
     def may_expire_offsets_of(self, topic: str) -> bool:
         return not self.is_subscribed_to(topic)

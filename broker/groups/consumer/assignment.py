@@ -38,7 +38,8 @@ logger = logging.getLogger(__name__)
 # Partitions by member id.
 Assignment: TypeAlias = dict[str, frozenset[TopicIdPartition]]
 
-# How often `uniform` goes through all topics to move partitions between members with different subscriptions.
+# The most passes over all topics in which the `uniform` assignor moves partitions between members with different
+# subscriptions.
 BALANCE_ROUNDS_MAX = 16
 
 
@@ -122,7 +123,8 @@ class _Balance:
         for position, member in enumerate(self._members):
             self._add(position, member, current.get(member.member_id, frozenset()))
             yield
-        # Topics with many partitions for each subscriber come first. The others then even out the differences.
+        # Assign the topics with the most partitions per subscriber first. The smaller topics then even out the members'
+        # loads.
         topics = sorted(
             (topic for topic, subscribers in self._subscribers.items() if subscribers),
             key=lambda topic: (
@@ -230,7 +232,7 @@ def assign_ranges(
     return {member_id: frozenset(partitions) for member_id, partitions in found.items()}
 
 
-# The first one is the default.
+# The server-side assignors by name. The first one is the default.
 ASSIGNORS: Mapping[str, Assignor] = {"uniform": assign_uniformly, "range": assign_ranges}
 
 
@@ -277,7 +279,7 @@ def _compute(group: ConsumerGroup, broker_config: BrokerConfig) -> Steps[TargetA
 
 
 def _subscribers(group: ConsumerGroup, topics: Mapping[str, TopicImage]) -> list[Subscriber]:
-    @cache  # most members have the same topics
+    @cache  # Cached, because most members subscribe to the same topics.
     def topic_ids(names: frozenset[str]) -> frozenset[bytes]:
         return frozenset(topics[name].topic_id for name in names if name in topics)
 

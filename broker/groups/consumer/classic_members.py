@@ -145,8 +145,8 @@ def sync(group: ConsumerGroup, request: SyncGroupRequest, decision: GroupDecisio
     ):
         reason = f"{member.member_id} joined with {protocol_name}, not {request.protocol_name}"
         raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, reason)
-    # Ask a member with an outdated assignment to join again. One that is giving up partitions does so by itself
-    # afterwards.
+    # Ask a member with an outdated assignment to join again. A member that is giving up partitions need not be asked:
+    # it rejoins by itself once it has given them up.
     if group.assignment_epoch > member.epoch and member.state is not MemberState.UNREVOKED:
         _ask_to_join(group, member, decision)
         decision.reply(reply, SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS))
@@ -180,7 +180,8 @@ def heartbeat(
     member, classic = _classic_member(group, request)
     decision.schedule((SESSION, group.group_id, member.member_id), classic.session_timeout_ms)
     draft = Draft(group, decision)
-    # A heartbeat of the consumer protocol would notice changed topics, but the group may have no such members left.
+    # Check for changed topics here, too. Heartbeats of the consumer protocol do so, but the group may have only members
+    # of the classic protocol left.
     update_epoch(draft, group_config, is_changed=False)
     unassigned = assign(draft, member.member_id, computed, broker_config, group_config, decision.now_ms)
     if unassigned is not None:

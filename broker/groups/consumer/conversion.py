@@ -120,7 +120,8 @@ class _FormerMember:
                 assignment = decode_embedded(ConsumerProtocolAssignment, member.assignment)
         except ProtocolError as error:
             raise _not_converted(group_id, f"member {member.member_id} has its own format ({error})") from None
-        # librdkafka repeats the subscription's user data in the assignment. That data is not needed any more.
+        # User data in an assignment would be lost by the conversion, so refuse to convert. The standard assignors are
+        # exempt: their user data is only librdkafka's copy of the subscription's user data.
         if assignment.user_data and protocol_name not in ASSIGNORS_OF_CLIENTS:
             raise _not_converted(group_id, "its assignor adds data of its own to the assignments")
         self.assigned = set(partitions_of(assignment.assigned_partitions, topics))

@@ -142,7 +142,9 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
         return replace(member, subscription=self._with_shared_topics(read_subscription(value)))
 
     def _with_shared_topics(self, subscription: Subscription) -> Subscription:
-        """Members with the same topics share one set. Comparing them then takes no time, however many they are."""
+        """Return `subscription` with the topic set of an existing member, if one has the same topics.
+
+        Members then share one set object, which makes comparing their topics fast."""
         for member in self.members.values():
             if member.subscription.topics == subscription.topics:
                 return replace(subscription, topics=member.subscription.topics)
@@ -168,7 +170,8 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
 
     def _release(self, member: Member) -> None:
         for partition in (*member.assigned, *member.revoking):
-            # The partition may already belong to another member, whose record was replayed first.
+            # Remove only this member's own entry. The partition may already belong to another member, whose record was
+            # replayed first.
             if self.holders.get(partition) == member.member_id:
                 del self.holders[partition]
 
@@ -181,7 +184,8 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
 
     A member has its partitions until it has given them up. So a tool can show who holds up a rebalance."""
     names = group.topic_names()
-    # A member may still have partitions of topics to which nobody subscribes any more.
+    # Also look up the names of topics that nobody subscribes to any more, because members may still hold their
+    # partitions.
     if others := {topic_id for topic_id, _ in group.holders} - names.keys():
         names |= {topic.topic_id: name for name, topic in group.cluster_topics().items() if topic.topic_id in others}
     description = messages.DescribedGroup(

@@ -280,7 +280,9 @@ def advance(
     group_config: GroupConfig,
     decision: GroupDecision,
 ) -> Progress | Unresolved | Unassigned:
-    """Update what is known about the member, and bring it closer to its assignment. Raises KafkaError."""
+    """Apply a heartbeat to its member: update the subscription, and move the member towards its target assignment.
+
+    Raises KafkaError."""
     request, group_id, member_id = heartbeat.request, group.group_id, heartbeat.request.member_id
     if request.member_epoch == JOIN_EPOCH:
         former = group.find_joining(
@@ -336,9 +338,9 @@ def _is_outdated(group: ConsumerGroup, expression: str, acls: object, broker_con
         return True
     last, stored, topics = group.resolved[expression], group.expressions[expression], group.cluster_topics()
     if last.matching is not stored and last.matching != stored:
-        return True  # the record with the last matches could not be written
+        return True  # The latest matches differ from the stored ones, because their record could not be written.
     has_same_names = last.topics is topics or last.topics.keys() == topics.keys()
-    # Remember the current objects, so that the next call can compare them by identity.
+    # Cache the current `stored` and `topics` objects, so that the next call can use the fast `is` comparisons above.
     if has_same_names:
         group.resolved[expression] = last._replace(matching=stored, topics=topics)
     is_unchanged = has_same_names and last.acls is acls

@@ -19,7 +19,9 @@ from millstream.protocol.messages.group_records import (
 
 @dataclass(frozen=True, slots=True)
 class ClassicSettings:
-    """What only members of the classic protocol send. `protocols` are names and metadata, as in JoinGroup."""
+    """The settings that only members of the classic protocol send.
+
+    `protocols` has the name and metadata of each protocol, as in JoinGroup."""
 
     session_timeout_ms: int
     protocols: tuple[tuple[str, bytes], ...]
@@ -27,9 +29,9 @@ class ClassicSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """What a member says about itself. `expression` is a regular expression for names of topics.
+    """The subscription and client details that a member sends in its heartbeats.
 
-    `classic` is None for members of the consumer protocol."""
+    `expression` is a regular expression for topic names. `classic` is None for members of the consumer protocol."""
 
     instance_id: str | None = None
     rack_id: str | None = None

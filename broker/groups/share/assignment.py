@@ -25,7 +25,7 @@ def compute_assignment(group: ShareGroup) -> Steps[TargetAssignment]:
     """Compute the target assignment of the newest group epoch. The group must not change before the last step."""
     topics = existing_topics(group.subscribed_topics(), group.cluster_topics())
 
-    @cache  # most members have the same topics
+    @cache  # Cached, because most members subscribe to the same topics.
     def topic_ids(names: frozenset[str]) -> frozenset[bytes]:
         return frozenset(topics[name].topic_id for name in names if name in topics)
 
@@ -77,7 +77,8 @@ def _divide(
     members_each = -(-len(members) // len(partitions))
     share, one_more = divmod(members_each * len(partitions), len(members))
     assigned: dict[str, set[TopicIdPartition]] = {}
-    # How many more members each partition needs, and how many more partitions each member.
+    # `open_places` counts the members that each partition still needs, and `unfilled` the partitions that each member
+    # still needs.
     open_places = dict.fromkeys(partitions, members_each)
     unfilled: dict[str, int] = {}
     held = {member_id: open_places.keys() & current.get(member_id, frozenset()) for member_id in members}
@@ -106,7 +107,9 @@ def _divide(
 def _place(
     partition: TopicIdPartition, assigned: Mapping[str, set[TopicIdPartition]], unfilled: Mapping[str, int]
 ) -> str:
-    """Give the partition to another member. Returns the unfilled member that has one partition more afterwards."""
+    """Assign the partition to one more member.
+
+    `unfilled` has the members that are below their quota. Returns the one of them that gained a partition."""
     for member_id in unfilled:
         if partition not in assigned[member_id]:
             assigned[member_id].add(partition)

@@ -52,7 +52,7 @@ class StatePartitions:
     initializing: frozenset[TopicIdPartition] = frozenset()
     initialized: frozenset[TopicIdPartition] = frozenset()
     deleting: frozenset[bytes] = frozenset()
-    # The names of all these topics by id.
+    # The topic name for each topic id in the three sets above.
     names: Mapping[bytes, str] = field(default_factory=dict)
 
     def begin_initializing(
@@ -153,7 +153,7 @@ class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
         raise self._no_offsets()
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
-        """Does nothing. A share group has no committed offsets, but asking for them is not an error."""
+        """Accept every OffsetFetch request. A share group has no committed offsets, but asking is not an error."""
 
     def check_offset_deletion(self) -> None:
         raise self._no_offsets()

@@ -31,7 +31,10 @@ MEMBER_ID_LENGTH_MAX = 36
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """A heartbeat and who sent it. `computed` is the assignment of a large group. Only repeated heartbeats have it."""
+    """A heartbeat request and its sender.
+
+    `computed` is the target assignment of a large group. It is set when the coordinator runs the request again, after
+    it has computed that assignment."""
 
     request: ShareGroupHeartbeatRequest
     client_id: str
@@ -196,7 +199,7 @@ def _find(group: ShareGroup, request: ShareGroupHeartbeatRequest, size_max: int)
     if request.member_epoch == JOIN_EPOCH:
         return member
     member = group.check_member(request.member_id)
-    # The response with the new epoch may have been lost.
+    # Accept the previous epoch too, because the response with the new epoch may have been lost.
     if request.member_epoch not in (member.epoch, member.previous_epoch):
         raise KafkaError(
             ErrorCode.FENCED_MEMBER_EPOCH,

@@ -18,7 +18,7 @@ from millstream.protocol.messages.share_group_records import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Subscription:
-    """What a member says about itself."""
+    """The subscribed topics and client details that a member sends in its heartbeats."""
 
     rack_id: str | None = None
     client_id: str = ""

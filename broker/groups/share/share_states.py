@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class _Change:
-    """The share states to change, and the epoch that new ones get."""
+    """The partitions whose share states will be changed, and the group epoch that new states get."""
 
     partitions: frozenset[TopicIdPartition]
     epoch: int
@@ -78,8 +78,8 @@ class GroupShareStates:
         The heartbeat that found these partitions has already marked them as initializing."""
         lock = self._lock(group_id)
         if lock.locked():
-            # Only wait for the lock's holder, which is usually another member's request that creates the same states.
-            # If it is not, the next heartbeat creates them.
+            # Another request is changing the group's share states, and usually it creates these very states. So only
+            # wait for that request. If states are still missing afterwards, the next heartbeat creates them.
             async with lock:
                 return
 

@@ -118,7 +118,7 @@ class _Balance:
         self._by_place: dict[Place, list[tuple[float, int]]] = {}
         for position, process in enumerate(self._processes):
             self._by_place.setdefault(process.place, []).append((0.0, position))
-        # Where the copies of each task are.
+        # For each task: the place (client tag values) of each process that has it, as an active task or a standby.
         self._places_of: dict[Task, list[Place]] = {}
 
     def _give(self, worker: _Worker, role: str, task: Task) -> None:
@@ -132,7 +132,8 @@ class _Balance:
 
     def assign_active(self, tasks: Sequence[Task]) -> Steps[None]:
         quota = _Quota(len(tasks), len(self.workers))
-        # Subtopologies that are read together should stay together, so tasks of the same partition are neighbours.
+        # Sort by partition first, so that tasks which read the same partition number in different subtopologies are
+        # assigned one after the other.
         left = sorted(tasks, key=lambda task: (task[1], task[0]))
         for roles in ((ACTIVE,), (STANDBY, WARMUP)):
             still_left = []

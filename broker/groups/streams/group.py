@@ -52,7 +52,7 @@ class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
         # Members that join during the initial delay get this epoch, until there is a first assignment.
         self.assignment_epoch = FIRST_EPOCH
         self.topology = StreamsGroupTopologyValue(epoch=NO_TOPOLOGY_EPOCH)
-        # The topology epoch for which all topics were ready at the last group epoch, or -1.
+        # The topology epoch, if all topics of the topology were ready when the group epoch began. Otherwise -1.
         self.validated_topology_epoch = NO_TOPOLOGY_EPOCH
         self.standby_replicas = 0
         self.standby_tags: tuple[str, ...] = ()

@@ -277,7 +277,8 @@ def _assign(
     if group.epoch > group.assignment_epoch:
         if group.assigned_ms == 0 and not group.has_waited and group_config.streams_initial_rebalance_delay_ms > 0:
             return _delay("more members may join (streams.initial.rebalance.delay.ms)")
-        # The difference is negative if a coordinator whose clock is ahead made the last assignment.
+        # The next assignment must wait for the assignment interval, unless the last one seems to be in the future. That
+        # happens if a coordinator whose clock is ahead made it.
         if 0 <= now_ms - group.assigned_ms < group_config.streams_assignment_interval_ms:
             return _delay("the last assignment is too new (streams.assignment.interval.ms)")
     return assign_target(

@@ -19,9 +19,10 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.streams_group_records import StreamsGroupTopologyValue
 from millstream.protocol.messages.streams_groups import Subtopology, TopicInfo
 
-# Topic names in a topology. Checking this many takes a few milliseconds.
+# The most topic names that a topology may contain. Checking this many takes a few milliseconds.
 SIZE_MAX = 5_000
-# Tasks of a topology. A few names are enough for millions of tasks if the topics have many partitions.
+# The most tasks that a topology may have. SIZE_MAX does not limit them: a few topics with many partitions can result in
+# millions of tasks.
 TASKS_MAX = 20_000
 
 
@@ -205,7 +206,9 @@ def _decide_repartition_topics(topology: StreamsGroupTopologyValue, sources: Map
 
 
 class _Flow:
-    """Follows the records from the source topics to the repartition topics. Adds their partitions to `counts`."""
+    """Derives the partition counts of repartition topics, by following the data flow from the source topics.
+
+    The results are added to `counts`."""
 
     def __init__(self, subtopologies: Iterable[Subtopology], counts: dict[str, int]) -> None:
         self.counts = counts
