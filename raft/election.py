@@ -195,7 +195,8 @@ def _tally(state: RaftState, voter: int, granted: bool) -> None:
         if state.role is Role.PRE_CANDIDATE:
             start_election(state, transfer=False)
         elif state.votes.get(state.id):
-            # A candidate whose own vote is not durable could vote for another candidate of this term after a crash.
+            # Lead only once this node's own vote is counted, which means that it is durable. Otherwise the node could
+            # vote for another candidate of this term after a crash.
             become_leader(state)
 
 

@@ -122,7 +122,8 @@ class RaftLog:
             return
         own_term = self.term(index)
         if own_term is None:
-            # The entry is compacted. Terms never decrease within a log, so a higher one still shows a conflict.
+            # The entry at `index` is compacted, so compare with the last committed entry. Terms never decrease within a
+            # log, so it is a conflict if the leader's `term` is higher than that entry's.
             is_same = term <= (self.term(self.committed) or 0)
         else:
             is_same = term == own_term
@@ -130,9 +131,9 @@ class RaftLog:
             raise ConflictingHistory(f"entry {index} of the leader has term {term}, but another one is committed here")
 
     def check_snapshot(self, snapshot: SnapshotMetadata) -> None:
-        """Raises ConflictingHistory if the leader has another entry than the last one that is committed here.
+        """Raises ConflictingHistory if the leader's snapshot has another term for this node's last committed entry.
 
-        `snapshot` ends after that entry."""
+        `snapshot` must end after that entry."""
         index, own_term = self.committed, self.term(self.committed) or 0
         term = next((term for first, term in reversed(snapshot.terms) if first <= index), None)
         if term is None:

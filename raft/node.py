@@ -59,8 +59,7 @@ class RaftNode:
     """One Raft node, driven by the loop in the package docstring.
 
     `jitter(n)` returns a random integer in [0, n). `term_min()` returns the lowest term that a new leader may have now.
-    If it grows with time, nodes that run on old copies of their disks do not use a term again.
-    """
+    If that value grows with time, nodes that were restored from old copies of their disks cannot reuse a term."""
 
     def __init__(
         self,

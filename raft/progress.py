@@ -95,7 +95,8 @@ class Progress:
         self.chunk_was_repeated = False
 
     def become_probe(self) -> None:
-        # The member may have installed the snapshot without having acknowledged it yet.
+        # After a snapshot transfer, probe from the snapshot's index: the member may have installed it without having
+        # acknowledged it yet.
         pending = self.snapshot.index if self.snapshot is not None else 0
         self._reset(ProgressState.PROBE)
         self.next = max(self.match, pending) + 1

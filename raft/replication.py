@@ -181,7 +181,7 @@ def handle_heartbeat_response(state: RaftState, message: HeartbeatResponse) -> N
     if progress.state is ProgressState.SNAPSHOT:
         snapshots.handle_heartbeat_response(state, message.sender, progress)
     elif progress.match < state.log.last_index or progress.state is ProgressState.PROBE:
-        # Earlier messages may be lost. The response to this message shows it.
+        # Send an append even if it is empty: the member's response shows whether earlier appends were lost.
         send_append(state, message.sender, progress, even_if_empty=True)
 
 

@@ -57,7 +57,7 @@ class Storage(Protocol):
 
 
 def terms_after(previous: SnapshotMetadata, entries: Sequence[Entry]) -> tuple[tuple[int, int], ...]:
-    """`SnapshotMetadata.terms` of the next snapshot, which also contains `entries`."""
+    """Returns `SnapshotMetadata.terms` for a new snapshot that consists of `previous` and the following `entries`."""
     terms = list(previous.terms)
     if not terms and previous.index:
         terms = [(previous.index, previous.term)]

@@ -149,8 +149,8 @@ def _committed_parts(filesystem: Filesystem, path: str) -> Iterator[tuple[str, b
 def _check_end(file: File, path: str, position: int, expected: int) -> None:
     """Raise CorruptionError if a later frame is intact, but the one at `position` is not.
 
-    Frames are written one after the other. If another process has written the later one just now, then the one at
-    `position` is intact by now, too."""
+    The frame at `position` is read again after the search. A running node may have written both frames meanwhile, and
+    since it writes them in order, that must not count as damage."""
     later = find_later_frame(file, position, expected)
     if later is not None and next(read_frames(file, expected, position=position), None) is None:
         raise CorruptionError(

@@ -58,7 +58,7 @@ def _write_joined(fd: int, buffers: Sequence[Buffer], position: int) -> int:
     return os.pwrite(fd, b"".join(buffers), position)
 
 
-# Replacements for system calls that this system or its Python does not have.
+# The calls that sync a directory and a file's data. macOS needs F_FULLFSYNC for both. Without fdatasync, fsync is used.
 _sync_names: Callable[[int], None] = os.fsync if _FULL_SYNC is None else _sync_fully
 sync_data: Callable[[int], None] = getattr(os, "fdatasync", os.fsync) if _FULL_SYNC is None else _sync_fully
 # Some Pythons for macOS were built for versions without `pwritev`.

@@ -43,8 +43,8 @@ _OPTIONAL_ENTRIES_MAX = 32
 
 # Trimmed segments above this many times `segment_bytes` (they hold one huge commit) are deleted, not kept as spares.
 _SPARE_SIZE_FACTOR_MAX = 2
-# Trimmed segments below this fraction of `segment_bytes` are deleted, too. They are small if a prepared spare replaced
-# them early.
+# Trimmed segments smaller than `segment_bytes` divided by this are deleted, not kept as spares. A segment stays that
+# small if the journal left it early for a zero-filled spare.
 _SPARE_SIZE_DIVISOR_MAX = 8
 
 # Prepare a spare only for a journal in use: after its segment has grown by this size, or by this part of a segment.
@@ -97,9 +97,10 @@ class Journal:
         # For each queued entry of `enqueue_reference`: its sequence, the sync that must run before it is written, and
         # the size of the data it refers to.
         self._references: deque[tuple[int, Sync, int]] = deque()
-        # The last entry that must be written before it is acknowledged.
+        # The sequence of the newest entry that is not optional, and so must be written before it is acknowledged.
         self._required_sequence = 0
-        # The last entry that was acknowledged because its data is synced. It may not be written yet.
+        # The sequence of the newest entry that was acknowledged because the data that it refers to is synced (see
+        # `enqueue_reference`). The entry itself may not be written yet.
         self._synced_sequence = 0
         # Size of the synced data whose entries are not written yet.
         self._unwritten_bytes = 0
@@ -137,7 +138,7 @@ class Journal:
 
     @property
     def has_references(self) -> bool:
-        """Whether some entries may come from `enqueue_reference`."""
+        """Whether the journal may have entries that refer to data in other files, see `enqueue_reference`."""
         versions = [self._active.version, *(segment.version for segment in list(self._sealed))]
         return max(versions) >= REFERENCES_VERSION
 
@@ -272,8 +273,8 @@ class Journal:
         full = self._active
         # Every frame of `full` is durable: a commit returns only after its sync.
         new = self._directory.create_segment(self.durable_sequence + 1, version)
-        # Update `_sealed` before `_active`, so that `_segments` on another thread misses no segment.
-        # An empty segment has the same file name as the new one, which has replaced it.
+        # Update `_sealed` before `_active`, so that `_segments` on another thread misses no segment. An empty segment
+        # is not listed: the new one has the same file name, and has replaced it.
         if not full.is_empty:
             self._sealed.append(SealedSegment(full.first_sequence, full.position, full.version, full.referenced_bytes))
         self._active = new

@@ -151,7 +151,7 @@ ADMIN = (
     ApiKey.REMOVE_RAFT_VOTER,
 )
 
-# A controller's listener serves these requests to admin clients, and those in ADMIN (KIP-919).
+# Read-only requests that a controller's listener serves to admin clients, in addition to those in ADMIN (KIP-919).
 DESCRIBED_BY_CONTROLLERS = (
     ApiKey.DESCRIBE_ACLS,
     ApiKey.DESCRIBE_CONFIGS,
@@ -163,7 +163,7 @@ DESCRIBED_BY_CONTROLLERS = (
 # Requests that change delegation tokens, which not every client may do.
 TOKENS = (ApiKey.CREATE_DELEGATION_TOKEN, ApiKey.RENEW_DELEGATION_TOKEN, ApiKey.EXPIRE_DELEGATION_TOKEN)
 
-# Requests that a controller gets only if the cluster has mirrors.
+# Requests whose handlers a controller imports only at first use, because only clusters with mirrors send them.
 RARE = (PrivateApiKey.MIRROR_CHANGE,)
 
 # The APIs that nearly every client uses. Their handlers are loaded with the node.
@@ -185,7 +185,7 @@ USUAL = (
 )
 
 
-# Small APIs share a module, in which each has a function with its name.
+# The APIs that share a handler module, by module name. Each API is handled by the function that is named after it.
 SHARED_MODULES = {
     "share_state_requests": (
         ApiKey.INITIALIZE_SHARE_GROUP_STATE,
@@ -235,7 +235,7 @@ def _handler_of(key: ApiKey | PrivateApiKey) -> Handle:
 
 
 def _handler_for_clients(key: ApiKey) -> Handle:
-    """Forwards the requests that only the controller can handle."""
+    """The handler for a client's request. Requests that only the controller can handle get one that forwards them."""
     if key not in ADMIN:
         return _handler_of(key)
     handle = getattr(module_of(key), "handle_or_forward", None) or forwarded(_handler_of(key), RESPONSES[key])

@@ -29,7 +29,7 @@ from millstream.protocol.messages.transactions import (
 )
 
 BATCHED_MIN_VERSION = 4
-# Transactions that are handled together, which blocks the event loop.
+# After this many transactions of one request, the event loop serves other requests.
 TRANSACTIONS_AT_ONCE = 50
 
 
@@ -78,7 +78,8 @@ async def _handle_transaction(
                 producer,
                 codes.keys(),
                 client_version=V1 if is_from_client else V2,
-                # Only a client's request may wait. On a broker's connection, that would delay other transactions.
+                # Only a client's request waits for the previous transaction to complete. A broker's connection is
+                # shared, so waiting there would delay other transactions.
                 may_wait=is_from_client,
             )
             codes = dict.fromkeys(codes, ErrorCode.NONE)
@@ -96,7 +97,8 @@ def _check(
     image = services.metadata.image
     codes: dict[TopicPartition, ErrorCode] = {}
     is_complete = True
-    # Since v4, the sender is a broker that has checked the permissions of its client.
+    # From v4 on, the sender is a broker that has already checked its client's permissions, so they are not checked
+    # here.
     is_from_client = context.api_version < BATCHED_MIN_VERSION
     refusal = ErrorCode.NONE
     if is_from_client:

@@ -87,7 +87,7 @@ def _expects_another_node(services: Services, request: ApiVersionsRequest) -> bo
 
 
 def with_apis(apis: Mapping[int, Api], *added: Api) -> dict[int, Api]:
-    """The APIs of a listener, and those of an optional part. ApiVersions lists all of them."""
+    """Returns `apis` together with `added`, with an ApiVersions handler that lists all of them."""
     served = dict(apis)
     served.update({api.key: api for api in added})
     served[ApiKey.API_VERSIONS] = replace(apis[ApiKey.API_VERSIONS], handle=partial(handle, apis=served))

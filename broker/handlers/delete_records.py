@@ -28,7 +28,8 @@ from millstream.protocol.messages.topics import (
 )
 
 DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
-# Partitions that are handled together. They share commits, and block the event loop for a few milliseconds.
+# How many partitions of a request are handled concurrently. They share group commits, but starting more at once would
+# block the event loop for too long.
 PARTITIONS_AT_ONCE = 100
 
 
@@ -52,7 +53,9 @@ async def handle(services: Services, context: RequestContext, request: DeleteRec
 def _merge(
     topics: Sequence[DeleteRecordsTopic],
 ) -> Steps[tuple[DeleteRecordsResponse, list[tuple[DeleteRecordsTopicResult, DeleteRecordsPartition]]]]:
-    """Returns the response without partitions, and the requested partitions, each with its topic in the response."""
+    """Merge repeated topics and partitions of a request.
+
+    Returns a response whose topics have no partitions yet, and each requested partition with its topic's result."""
     results: dict[str, DeleteRecordsTopicResult] = {}
     requested: dict[tuple[str, int], tuple[DeleteRecordsTopicResult, DeleteRecordsPartition]] = {}
     for topic in topics:

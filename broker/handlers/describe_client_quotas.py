@@ -22,12 +22,12 @@ from millstream.protocol.messages.quotas import (
 
 DESCRIBE_CONFIGS = Permission(Resource.CLUSTER, Operation.DESCRIBE_CONFIGS)
 
-# The order of the quotas in a response: the first for up to three quotas, the second for all four. This is Kafka's
-# order, which follows from the hashes of the names. Clients compare answers with those of Kafka.
+# The order of an entity's quotas in a response: `_KEYS_OF_FEW` if it has up to three, `_KEYS_OF_ALL` if it has all
+# four. This is Kafka's order, which follows from the hashes of the names. Clients compare answers with those of Kafka.
 _KEYS_OF_FEW = ("consumer_byte_rate", "controller_mutation_rate", "request_percentage", "producer_byte_rate")
 _KEYS_OF_ALL = ("producer_byte_rate", "consumer_byte_rate", "controller_mutation_rate", "request_percentage")
 
-# Types of matches: this name, the default, or any name.
+# Kafka's `match_type` of a filter component: the given name, the default entity, or any name.
 MATCH_EXACT, MATCH_DEFAULT, MATCH_SPECIFIED = 0, 1, 2
 
 

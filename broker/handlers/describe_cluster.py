@@ -34,7 +34,8 @@ async def handle(
     response = _describe(services, context, request)
     scope = dict(request.unknown_tagged_fields or ()).get(HEALTH_TAG)
     if scope is not None and response.error_code == ErrorCode.NONE:
-        if not is_allowed(services, context, CLUSTER_ACTION):  # other nodes may have only this permission
+        # Clients need DESCRIBE on the cluster. CLUSTER_ACTION is enough, too, because other nodes may have only that.
+        if not is_allowed(services, context, CLUSTER_ACTION):
             require(services, context, DESCRIBE_CLUSTER)
         response.unknown_tagged_fields = [(HEALTH_TAG, encode_findings(await _findings(services, context, scope)))]
     return response

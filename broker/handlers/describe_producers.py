@@ -66,7 +66,9 @@ def _partition(services: Services, context: RequestContext, topic: str, index: i
 
 
 def _absence(services: Services, topic: str, index: int) -> tuple[ErrorCode, str]:
-    """Why this broker cannot describe the partition. Clients retry UNKNOWN_TOPIC_OR_PARTITION until they time out."""
+    """The error code and message for a partition that this broker cannot describe.
+
+    Only a partition that does not exist gets UNKNOWN_TOPIC_OR_PARTITION, which clients retry until they time out."""
     if problem := topic_name_problem(topic):
         return ErrorCode.INVALID_TOPIC_EXCEPTION, problem
     if services.metadata.image.partition(topic, index) is None:

@@ -44,7 +44,8 @@ async def handle(
 ) -> messages.DescribeShareGroupOffsetsResponse:
     tags = {tag for tag, _ in request.unknown_tagged_fields or ()}
     if messages.DEAD_LETTERS_TAG in tags or messages.WATCH_TAG in tags:
-        if not is_allowed(services, context, CLUSTER_ACTION):  # other nodes may have only this permission
+        # Clients need DESCRIBE on the cluster. CLUSTER_ACTION is enough, too, because other nodes may have only that.
+        if not is_allowed(services, context, CLUSTER_ACTION):
             require(services, context, DESCRIBE_CLUSTER)
         if messages.WATCH_TAG in tags:
             return await services.slices.run(_watch(services, request))
@@ -88,7 +89,7 @@ async def _describe(
         counted = await services.slices.run(_to_count(services, group.group_id, topics)) if with_jobs else None
         await _ask_leaders(services, group.group_id, topics, counted)
         if counted:
-            # Read the offsets again: while counting, the leaders have dropped the jobs whose records were deleted.
+            # Read the start offsets again: while the leaders counted the unfinished records, they skipped deleted ones.
             await services.slices.run(_fill(topics, await states.summarize(group.group_id, summaries.keys()), ends))
     return topics
 
@@ -160,7 +161,9 @@ def _lag(summary: ShareSummary, end_offset: int | None) -> int:
 
 
 def _to_count(services: Services, group_id: str, topics: Topics) -> Steps[Requested]:
-    """The partitions with unfinished jobs, and those of a new group that begins with the oldest record."""
+    """The partitions whose leaders must count the group's jobs (its unfinished records).
+
+    These are the partitions with a lag, and those without a start offset if the group begins with the oldest record."""
     is_earliest = share_partitions(services).config_of(group_id).share_auto_offset_reset == EARLIEST
     counted = []
     for topic in topics:

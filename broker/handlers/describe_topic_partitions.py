@@ -40,14 +40,14 @@ def handle(
     first_topic = "" if cursor is None else cursor.topic_name
     requested = {topic.name for topic in request.topics}
     if cursor is not None and (cursor.partition_index < 0 or (requested and cursor.topic_name not in requested)):
-        # The cursor does not belong to this list of topics.
+        # The cursor is invalid: its partition is negative, or its topic is not one of those requested.
         return DescribeTopicPartitionsResponse(
             topics=[_refused_topic(name, ErrorCode.INVALID_REQUEST) for name in sorted(requested or {first_topic})]
         )
     view = services.view_of(context.session.listener_name)
     response = DescribeTopicPartitionsResponse()
     remaining = max(min(request.response_partition_limit, PARTITIONS_PER_PAGE_MAX), 1)
-    # A heap gives the names in order, one in each step. Sorting them would be one long step.
+    # Take the names in order from a heap. Sorting them all at once would block the event loop for too long.
     names = [name for name in requested or image.topics_by_name if name >= first_topic]
     heapify(names)
     while names:

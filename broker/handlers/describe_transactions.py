@@ -19,7 +19,7 @@ from millstream.protocol.messages.transaction_states import (
     TransactionState,
 )
 
-# Ids that are described together, which blocks the event loop.
+# After this many transactional ids of one request, the event loop serves other requests.
 IDS_AT_ONCE = 100
 
 

@@ -63,7 +63,8 @@ from millstream.protocol.messages.fetch import (
 
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
-# Requests for more partitions, or for old record formats, are handled in slices.
+# A fetch for more partitions than this, or for an old record format, is handled a few milliseconds at a time, so that
+# other requests are served in between.
 PARTITIONS_AT_ONCE = 100
 
 

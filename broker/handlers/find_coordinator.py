@@ -34,7 +34,7 @@ PERMISSION_FOR = {
     TRANSACTION_KEY: DESCRIBE_TRANSACTIONAL_ID,
     SHARE_KEY: CLUSTER_ACTION,
 }
-# A group id, a topic id in base64 and a partition.
+# The key of a share coordinator: `<group id>:<topic id in base64>:<partition>`.
 SHARE_PARTITION = re.compile(r".*\S.*:[A-Za-z0-9_-]{22}:[0-9]{1,10}", re.DOTALL)
 NO_NODE = -1
 

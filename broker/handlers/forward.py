@@ -21,7 +21,8 @@ async def handle(
 ) -> ForwardResponse:
     """Handle a forwarded request on the active controller. `apis` are the APIs that can be forwarded.
 
-    The request is authorised as that of its original principal and host. Only a node may name them."""
+    The request is authorised with the principal and host of the original client. Because the sender states these, it
+    must be a node with the permission CLUSTER_ACTION."""
     require(services, context, CLUSTER_ACTION)
     if not services.controller.is_active:
         return ForwardResponse(error_code=ErrorCode.NOT_CONTROLLER)

@@ -88,7 +88,7 @@ async def handle_or_forward(
 def _sort(
     resources: Sequence[AlterConfigsResource],
 ) -> Steps[tuple[list[AlterConfigsResource], list[AlterConfigsResource]]]:
-    """Returns the loggers and the other resources."""
+    """Split `resources` into those of the type BROKER_LOGGER and all others."""
     loggers: list[AlterConfigsResource] = []
     others: list[AlterConfigsResource] = []
     for resource in resources:

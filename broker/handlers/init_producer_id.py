@@ -38,6 +38,6 @@ async def handle(services: Services, context: RequestContext, request: InitProdu
     except KafkaError as error:
         code = error.code
         if code in (ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT):
-            # Producers retry COORDINATOR_LOAD_IN_PROGRESS, so it replaces these two errors.
+            # The controller is not available. Report that as COORDINATOR_LOAD_IN_PROGRESS, which producers retry.
             code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         return InitProducerIdResponse(error_code=code, producer_epoch=NO_PRODUCER_EPOCH)

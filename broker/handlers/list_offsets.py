@@ -135,7 +135,7 @@ def _answer(
 ) -> None:
     """Fill in `answer` for one partition, or add a search of its remote log to `searches`.
 
-    Without `isolation`, a follower answers, too, and records that are not committed count."""
+    If `isolation` is None, any replica may answer, and records above the high watermark are included."""
     partition = find_by_name(services, topic, requested.partition_index)
     error = (partition.check_replica if isolation is None else partition.check_leader)(requested.current_leader_epoch)
     if error is not ErrorCode.NONE:

@@ -87,7 +87,9 @@ async def _confirm(
     image: MetadataImage,
     answering: Awaitable[MetadataResponse],
 ) -> MetadataResponse:
-    """Probe the leaders in the response that was made from `image`. Returns a new response if the metadata changed."""
+    """Delay the response briefly, until each leader that it names has answered a probe or is fenced.
+
+    `answering` builds the response from `image`. If the metadata has changed by then, the response is built again."""
     answer = await answering
     if len(image.brokers) == 1 or not answer.topics:
         return answer
@@ -130,13 +132,15 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
     answer = await services.all_topics.answer(services.slices, key, make)
     if len(image.brokers) > 1:
         await services.departures.confirm(answer.leaders)
-        # This returns the same answer, unless the metadata has changed in the meantime.
+        # Ask the cache again: if a leader was fenced during the wait above, it builds a new answer.
         answer = await services.all_topics.answer(services.slices, key, make)
     return EncodedResponse(answer.body, has_throttle_time=version >= THROTTLE_TIME_MIN_VERSION)
 
 
 def _is_malformed(version: int, topics: Sequence[MetadataRequestTopic]) -> bool:
-    """KIP-516: the fields for ids exist since v10, but may only be used since v12."""
+    """Whether a topic has neither name nor id, or is given by id in a version that does not allow it.
+
+    KIP-516: the id field exists since v10, but may only be used since v12."""
     if version < TOPIC_ID_REQUEST_MIN_VERSION:
         return any(topic.name is None or topic.topic_id != ZERO_UUID for topic in topics)
     return any(topic.name is None and topic.topic_id == ZERO_UUID for topic in topics)
@@ -218,7 +222,8 @@ def _answer(
     response = MetadataResponse(
         cluster_id=services.cluster_id, controller_id=view.controller_id(services.controller.leader_id)
     )
-    # A request without topics comes from a tool that will connect to every broker, so that only live ones are listed.
+    # Brokers that were fenced recently stay in the list for a while. A request without topics gets only live brokers,
+    # because it comes from a tool that will connect to each of them.
     departed = {} if request.topics == [] else services.departures.endpoints(context.session.listener_name)
     for node_id, (host, port) in {**view.endpoints, **departed}.items():
         rack = image.brokers[node_id].rack
@@ -248,7 +253,8 @@ def _answer(
             continue
         seen.add(key)
         found = image.topics_by_id.get(key) if isinstance(key, bytes) else image.topics_by_name.get(key)
-        # An unknown id has no name to check. A name is checked whether the topic exists or not.
+        # Permissions are checked by name, also for a topic that does not exist. An unknown id has no name, so it skips
+        # the check.
         name = key if isinstance(key, str) else None if found is None else found.name
         denied = ErrorCode.NONE if name is None else check(services, context, DESCRIBE_TOPIC, name)
         if denied:

@@ -33,7 +33,8 @@ async def mirrors(services: Services, context: RequestContext, request: MirrorsR
         require(services, context, ALTER_CLUSTER)
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"this node does not know the command: {error}") from None
     is_question = isinstance(command, DescribeMirrors)
-    if not (is_question and is_allowed(services, context, CLUSTER_ACTION)):  # other nodes may have only this permission
+    # CLUSTER_ACTION is enough to describe mirrors, because other nodes may have only that permission.
+    if not (is_question and is_allowed(services, context, CLUSTER_ACTION)):
         require(services, context, DESCRIBE_CLUSTER if is_question else ALTER_CLUSTER)
     if is_question and not services.metadata.image.mirrors:
         return MirrorsResponse(result=b"[]")

@@ -30,7 +30,8 @@ from millstream.protocol.messages.committed_offsets import (
 )
 
 TOPIC_ID_MIN_VERSION = 10
-# Larger requests are split, because each part blocks the event loop.
+# The most partitions in one call to the coordinator. Larger requests are split, so that they do not block the event
+# loop.
 PARTITIONS_AT_ONCE = 500
 
 # A topic of a request, and one of its partitions.
@@ -66,7 +67,7 @@ class Commit:
         self._request = request
         self._uses_topic_ids = uses_topic_ids
         self._translate = translate
-        # By topic name or id, and by partition.
+        # The error code of each partition, by (topic name or id, partition).
         self._codes: dict[tuple[str | bytes, int], ErrorCode] = {}
         self._accepted: dict[tuple[str | bytes, int], Committed] = {}
 
@@ -115,7 +116,7 @@ class Commit:
                 for topic, partition in some:
                     self._codes[self._key(topic, partition)] = codes[topic.name, partition.partition_index]
             if start:
-                # Let other requests run between two parts. `commit` does not do that if it refuses the request.
+                # Let other requests run between two parts. The `commit` above does not yield if it refuses a part.
                 await asyncio.sleep(0)
 
     def refuse(self, error: KafkaError, partitions: Iterable[Committed] | None = None) -> None:

@@ -20,7 +20,8 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteResponseTopic,
 )
 
-# Larger requests are split, because each part blocks the event loop.
+# The most partitions in one call to the coordinator. Larger requests are split, so that they do not block the event
+# loop.
 PARTITIONS_AT_ONCE = 500
 
 

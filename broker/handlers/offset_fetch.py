@@ -34,7 +34,7 @@ from millstream.protocol.primitives import ZERO_UUID
 TOP_LEVEL_ERROR_MIN_VERSION = 2
 GROUPS_MIN_VERSION = 8
 TOPIC_ID_MIN_VERSION = 10
-# Larger requests are split, because each part blocks the event loop.
+# How many groups of a request are read concurrently. More at once would block the event loop for too long.
 GROUPS_AT_ONCE = 100
 
 
@@ -108,7 +108,8 @@ def _resolve(
             topic.name, topic.topic_id = found.name, found.topic_id
             known.append(topic)
         else:
-            # A deleted topic may still have offsets until the coordinator removes them.
+            # Look up the topic although it does not exist: a deleted topic has offsets until the coordinator removes
+            # them.
             known.append(topic)
         yield
     return known, refused

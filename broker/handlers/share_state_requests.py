@@ -51,6 +51,7 @@ async def _ask(services: Services, context: RequestContext, request: Request) ->
         require(services, context, CLUSTER_ACTION)
     except KafkaError as error:
         refusal = error.with_traceback(None)
-    # The import of this class loads its package with the handler. Otherwise, the event loop would load it here.
+    # This annotation makes the module import `ShareCoordinator`, so its package is loaded by the thread that loads this
+    # handler. Otherwise the import would happen here, and block the event loop.
     coordinator: ShareCoordinator = services.share_coordinator()
     return await coordinator.answer(request, refusal)

@@ -49,7 +49,8 @@ async def handle(
         await services.slices.run(_check_topics(services, context, request))
     except KafkaError as error:
         return StreamsGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
-    # The import of this class loads its package with the handler. Otherwise, the event loop would load it here.
+    # This annotation makes the module import `StreamsGroups`, so its package is loaded by the thread that loads this
+    # handler. Otherwise the import would happen here, and block the event loop.
     groups: StreamsGroups = services.groups.streams
     answer = await groups.heartbeat(context, request)
     if answer.missing:

@@ -49,7 +49,7 @@ async def handle(
 
 
 def coordinator_error(code: ErrorCode) -> ErrorCode:
-    """Translate an error of the group coordinator for producers: errors of its partition become NOT_COORDINATOR."""
+    """The error for a producer: errors of the group's `__consumer_offsets` partition become NOT_COORDINATOR."""
     if code in (
         ErrorCode.NOT_LEADER_OR_FOLLOWER,
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,

@@ -26,7 +26,8 @@ from millstream.protocol.messages.transactions import (
 )
 
 END_ANY_TRANSACTION = Permission(Resource.CLUSTER, Operation.CLUSTER_ACTION, or_on_cluster=Operation.ALTER)
-# Larger requests are handled in several parts, because a part blocks the event loop.
+# The most markers (one per partition) that are written at once. Larger requests are split, so that they do not block
+# the event loop.
 PARTITIONS_AT_ONCE = 200
 
 

@@ -119,13 +119,16 @@ class LogAppender:
         self._segments = segments
         self._producers = producers
         self._new_files = new_files
-        self.failure = ""  # why all appends are rejected until a restart
-        self._write_error: StorageError | None = None  # rejects appends until `write_out` has raised it
+        # The reason why this log rejects all appends until a restart. Empty while it accepts them.
+        self.failure = ""
+        # The error of a failed write. Appends are rejected until `write_out` has raised this error to its caller.
+        self._write_error: StorageError | None = None
         self._pending: list[Buffer] = []
         self._pending_batches: list[IndexedBatch] = []
         self._written: list[Buffer] = []  # batches that the journal does not have yet
         self.log_end_offset = self.written_end_offset = self.journalled_end_offset = log_end_offset
-        self._last_epoch = -2  # epoch of the last append as leader; saves a call for each batch
+        # The leader epoch of the last append as leader. While it stays the same, the log's epochs need no update.
+        self._last_epoch = -2
         # Limits of the active segment, see `_set_segment_limits`.
         self._segment_bytes_left = -1  # negative: not calculated yet
         self.roll_timestamp = LONG_MAX
@@ -154,7 +157,8 @@ class LogAppender:
     # --- appending -------------------------------------------------------------------------------------------------
 
     def append_plain(self, data: bytes, start: int, end: int, leader_epoch: int, now_ms: int) -> int:
-        """Fast path of `append_as_leader` for plain records without special cases in topic, segment or producer.
+        """Fast path of `append_as_leader` for an ordinary batch, when topic, segment and producer need no special
+        handling. `read_plain_batch` decides which batches are ordinary.
 
         The batch is `data[start:end]`. Returns the base offset, or `NOT_PLAIN` without side effects if the caller must
         use `append_as_leader`.
@@ -385,8 +389,8 @@ class LogAppender:
             if self._new_files.paths:
                 self._new_files.make_durable()
             pending = self._pending
-            # Join the buffers if they are small on average. The two counts differ: a large batch has two buffers, and a
-            # follower keeps many batches in one.
+            # Join the buffers into one if they are small on average. Count buffers or batches, whichever are fewer: a
+            # large batch has two buffers, and a follower keeps many batches in one buffer.
             count = min(len(pending), len(self._pending_batches))
             if count > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * count:
                 # One copy here saves two gathering writes: one to the segment and one to the journal.
@@ -403,7 +407,9 @@ class LogAppender:
             self._segment_bytes_left = 0  # as in Kafka, a full index also ends a segment
 
     def _drop_unjournalled(self, error: StorageError) -> None:
-        """Drop everything that is not in the journal. Replay must not find records after a gap."""
+        """After a failed write, drop all records that were not passed to the journal.
+
+        If they stayed, the journal would have a gap before the next records, and its replay would fail."""
         self._clear_pending()
         self._write_error = error
         try:

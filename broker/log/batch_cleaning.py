@@ -55,7 +55,10 @@ _has_value = itemgetter(3)  # whether a record's `Outline` says that its value i
 
 @dataclass(frozen=True, slots=True)
 class CleaningRules:
-    """Parameters of one compaction. New delete horizons follow from `now_ms`, and `expiry_ms` says which are over.
+    """Parameters of one compaction.
+
+    A delete horizon is the time from which a tombstone or marker may be removed. New horizons are counted from
+    `now_ms`, and existing ones are compared with `expiry_ms`.
 
     `offsets` has the latest record of each key in the part of the log that is not compacted yet, and the tombstones
     that are past their horizon. `map_keys` fills it, in the order of the offsets.
@@ -158,7 +161,8 @@ class CleanedTransactions:
 
     def __init__(self, aborted: Iterable[AbortedTransaction]) -> None:
         self._upcoming = deque(sorted(aborted, key=lambda entry: entry.first_offset))
-        # By producer id: the last aborted transaction that has begun. It may have ended.
+        # By producer id: the latest aborted transaction that starts at or before the current batch. It may have ended
+        # before that batch.
         self._aborted: dict[int, AbortedTransaction] = {}
         # Producers with transactional records since their last marker.
         self._with_data: set[int] = set()

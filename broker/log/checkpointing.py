@@ -88,7 +88,7 @@ class Checkpoint:
             parts = [self.work[first::SYNC_THREADS] for first in range(SYNC_THREADS)]
             done = [threads.submit(_run_step, step, part) for part in parts]
         failures = [failure for part in done if isinstance(failure := part.exception(), StorageError)]
-        # SyncFailed is final, so it takes precedence over errors that can be retried.
+        # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.
         for failure in sorted(failures, key=lambda failure: not isinstance(failure, SyncFailed)):
             raise failure
         for part in done:
@@ -146,7 +146,8 @@ class Checkpoints:
         if unfinished is not None:
             unfinished.return_work()
             self._directories.has_changed |= unfinished.sync_root
-        # Choose the logs now. Later changes belong to journal entries that this checkpoint does not trim.
+        # Fix the list of logs now. A log that changes later can wait for the next checkpoint, because this one does not
+        # trim the journal entries of that change.
         wanted = self.dirty if logs is None else set(logs)
         return (yield from self.begin_some([log for log in self.dirty if log in wanted]))
 

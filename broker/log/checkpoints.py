@@ -38,8 +38,8 @@ CREATION_IDS = "creation-id-checkpoint"
 # Creation ids are random numbers below this.
 CREATION_ID_END = 2**63
 
-# The next two files say how the last run ended; `node/storage.py` writes both. The first exists with flush=os and
-# flush=interval: acknowledged records may be in the segments, but not in the journal.
+# This file exists if the last run used flush=os or flush=interval, so that acknowledged records may be in the segments,
+# but not in the journal. `node/storage.py` writes it, and the file `MAY_LACK_RECORDS`.
 BOOT_ID = "boot-id"
 # This file exists if acknowledged records may be missing, for example because the operating system was restarted after
 # a run with flush=os or flush=interval.
@@ -147,7 +147,8 @@ class CheckpointFiles:
         self.log_starts: dict[TopicPartition, int] = {}
         self.empty_until: dict[TopicPartition, int] = {}
         self.cleaned_until: dict[TopicPartition, int] = {}
-        # For each partition: the creation id of the directory that the other offsets and the journal describe.
+        # For each partition: the creation id (a random number that identifies one directory) of the directory to which
+        # the checkpointed offsets and the journal's entries belong.
         self.creation_ids: dict[TopicIdPartition, int] = {}
         # Creation ids that changed since the last checkpoint began. They are not written yet, because the journal may
         # still describe the former directories. UNKNOWN_CREATION: the directory was removed.
@@ -164,8 +165,8 @@ class CheckpointFiles:
         self._unwritten = False
 
     def _files(self) -> list[tuple[str, dict[TopicPartition, int]]]:
-        # Log start offsets come first. Segments that retention deleted are not synced, so no recovery point may cover
-        # them.
+        # Write the log start offsets before the recovery points. Otherwise, after a crash in between, a recovery point
+        # could claim that segments are synced which retention has deleted without a sync.
         return [
             (LOG_START_OFFSETS, self.log_starts),
             (RECOVERY_POINTS, self.recovery_points),
@@ -257,9 +258,7 @@ class CheckpointFiles:
             self._forget(key)
 
     def set_creation(self, key: TopicIdPartition, creation_id: int) -> None:
-        """Set the creation id of a partition's directory.
-
-        From the next checkpoint on, the files and the journal describe this directory."""
+        """Record the creation id of the directory that a partition uses now. The next checkpoint writes it."""
         with self.lock:
             self._changed_creation_ids[key] = creation_id
 
@@ -327,7 +326,8 @@ class CheckpointFiles:
             else:
                 write_checkpoint(disk, f"{self.directory}/{name}", offsets)
         except StorageError:
-            offsets[key] = before  # undo the change, so that a retry still finds something to write
+            # Undo the change in memory. Otherwise a retry would find the value already set, and skip the write.
+            offsets[key] = before
             raise
 
     def record_synced(self, checkpoint: LogCheckpoint) -> None:

@@ -131,7 +131,7 @@ class Compaction:
     def __init__(self, work: Cleanable, now_ms: int, expiry_ms: int, memory_bytes: int, is_replicated: bool) -> None:
         log = work.log
         self.log = log
-        # End of the cleaned records. `run` lowers it if the memory is used up.
+        # The offset up to which this compaction cleans. `run` lowers `end_offset` if the keys do not fit in memory.
         self.end_offset = self.planned_end_offset = work.end_offset
         self.result = CompactionResult()
         self._first_dirty_offset = work.first_dirty_offset
@@ -158,7 +158,8 @@ class Compaction:
         """Read, clean, write and sync. Raises StorageError, and then removes its partial files."""
         disk = Disk(self.log.disk.filesystem, 8)
         try:
-            # Checksums are not enough: with a wrong base offset, an old record could replace a newer one.
+            # Check the segments for damage first. Batch checksums do not cover the base offset, and with a wrong one,
+            # an old record could replace a newer one.
             for segment, expected in zip(self._segments, self._expected, strict=True):
                 if damage := SegmentCheck(expected).run(disk):
                     raise DamageFound(segment, damage)
@@ -212,9 +213,10 @@ class Compaction:
     def _map_expired_tombstones(
         self, disk: Disk, segment: Segment, rules: CleaningRules, transactions: CleanedTransactions
     ) -> int:
-        """Map the tombstones that may be removed from the clean part of `segment`. Returns where this part ends.
+        """Add the expired tombstones in the already compacted part of `segment` to `rules.offsets`, so that they are
+        removed. Returns the file position at which that part ends.
 
-        Such tombstones get half of the memory. The others stay until a later compaction."""
+        These tombstones may fill half of the key map. Those that do not fit stay until a later compaction."""
         offsets = rules.offsets
         for position, header in scan_headers(disk, segment.log_path, 0, segment.size_bytes):
             if header.next_offset > self._first_dirty_offset:

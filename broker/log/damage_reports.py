@@ -57,5 +57,5 @@ def report_damage(log: DamagedLog, segment: Segment, damage: Sequence[Damage]) -
 
 
 def is_unreadable(error: StorageError) -> bool:
-    """Whether the disk could not read the bytes, which counts as damage."""
+    """Whether `error` is an I/O error of the disk (EIO). Bytes that cannot be read count as damaged."""
     return isinstance(error.__cause__, OSError) and error.__cause__.errno == errno.EIO

@@ -91,8 +91,8 @@ class Disk:
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
         self.filesystem = filesystem
-        # Disk space that is set aside for a full disk. While it is in use, no segment grows, except those of internal
-        # topics.
+        # The disk reserve: space that is held back, and released when the disk is full. While it is released, only
+        # segments of internal topics may grow.
         self.reserve = _NO_RESERVE
         self._limit = open_files_max
         self._files: OrderedDict[str, File] = OrderedDict()
@@ -404,7 +404,7 @@ class LogFilesystem:
         self._locked(self._filesystem.rename, source, target)
 
     def sync_directory(self, path: str) -> None:
-        """Does not hold the lock: a sync is slow and cannot harm another log."""
+        """Sync a directory without the lock: a sync is slow, and harmless even if another log has the path now."""
         self._check(path)
         self._filesystem.sync_directory(path)
 

@@ -237,8 +237,9 @@ def _problem(position: int, problem: str, **fields: int) -> Item:
 
 
 def _at(position: int, problem: str) -> Item:
-    """Returns the position of the entry in the file if it has a problem. It is part of the text, because an index entry
-    already has a field `position`."""
+    """Returns the `problem` field for an item, or no field if `problem` is empty.
+
+    The byte position in the file goes into the text, because items of an index already have a field `position`."""
     return {"problem": f"byte {position}: {problem}"} if problem else {}
 
 

@@ -31,7 +31,7 @@ REFUSED_PRODUCERS_MAX = 10_000
 
 
 class FirstBatches:
-    """What the leader of a partition has seen of producers that have no state there."""
+    """Checks the first batch of each producer that is unknown in a partition, and remembers which were refused."""
 
     __slots__ = ("_forgotten_id_max", "_refused")
 
@@ -69,14 +69,15 @@ class FirstBatches:
 
     def forgotten(self, producer_id: int) -> None:
         """Record that the partition has dropped this producer's state, because it expired or did not fit in memory."""
-        # Only ids that brokers assign grow with time. Larger ids are chosen by programs, and say nothing about age.
+        # Track the highest forgotten id: `check` assumes that producers with lower ids are older, and were forgotten
+        # too. This holds only for ids that brokers assign, not for the larger ones that programs choose.
         if producer_id < CHOSEN_PRODUCER_ID_MIN:
             self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
 
     def clear(self) -> None:
-        """Forget all refusals when this replica becomes the leader.
+        """Forget all refused batches and dropped producers. Called when this replica becomes the leader.
 
-        It does not know what other brokers have refused."""
+        They are outdated, because another leader may have refused other batches in the meantime."""
         self._refused.clear()
         self._forgotten_id_max = -1
 

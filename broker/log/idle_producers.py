@@ -30,9 +30,10 @@ BLOCKS_PER_STEP = 100
 
 
 class Expiration(NamedTuple):
-    """The limits for expiry: a producer has expired if both its last timestamp and its last offset are below them.
+    """The limits for producer expiry: a producer has expired if neither its last timestamp nor its last offset is
+    newer.
 
-    Clients choose the timestamps, for example when they copy old records. So a timestamp alone proves nothing."""
+    The timestamp alone is not enough, because an active client may send old timestamps, as when it copies records."""
 
     timestamp: int
     offset: int
@@ -64,7 +65,8 @@ class IdleProducers:
         self._on_forgotten = on_forgotten
         # An ordered set of blocks, in the order in which their producers became idle.
         self._blocks: dict[_Block, None] = {}
-        # The block of each producer id, in many dictionaries: a large one stops the event loop whenever it grows.
+        # Maps each producer id to its block. It is split into `INDEXES` dictionaries, because resizing a single large
+        # one would block the event loop.
         self._block_of: defaultdict[int, dict[int, _Block]] = defaultdict(dict)
         self._count = 0
         self._limit: ProducerLimit | None = None

@@ -42,7 +42,8 @@ from millstream.wal import StorageError
 OFFSET_ENTRY = Struct(">ii")
 _unpack_entry = OFFSET_ENTRY.unpack_from
 
-# Number of entries read around the estimated slot: reading 1 KB costs as much as reading 8 bytes.
+# How many index entries a lookup reads around the place where it expects the wanted one. Reading 1 KB costs as much as
+# reading a single entry.
 GUESSED_ENTRIES = 128
 # Number of estimates before a binary search. Only very uneven batch sizes need more than one.
 GUESSES_MAX = 4
@@ -313,7 +314,9 @@ class TransactionIndex:
         entries.append(entry)
 
     def replace(self, entries: list[AbortedTransaction]) -> None:
-        """Durably write all entries at once. Nothing would notice later that some are missing. Raises StorageError."""
+        """Replace the file atomically and durably, because a partly written index could not be detected.
+
+        Raises StorageError."""
         self.forget()
         self.disk.write_atomically(self.path, encode_aborted(entries))
 

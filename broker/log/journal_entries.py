@@ -58,7 +58,7 @@ _OFFSET = Struct(">16siq")
 _CREATION_ID = Struct(">Q")
 _SYNCED = Struct(">16siqqQ")
 
-# Smallest size of the other kinds: that of _OFFSET.
+# The smallest valid payload size by kind of entry. Kinds that are not listed need `_OFFSET.size` bytes.
 _SIZES = {APPEND: APPEND_HEADER_BYTES, REMOVED: _PARTITION.size, SYNCED: _SYNCED.size}
 
 

@@ -70,7 +70,8 @@ class LogCheckpoint:
             if self.changes.producers is not None:
                 self.changes.producers.sync(self._disk)
         except SyncFailed as error:
-            # This can be retried: the file is not in use yet, and the next checkpoint writes it again.
+            # Turn SyncFailed into an error that can be retried: these temporary files are not in use yet, and the next
+            # checkpoint writes them again.
             raise StorageError(str(error)) from error
 
     def rename_new_files(self) -> None:

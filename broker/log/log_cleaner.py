@@ -61,7 +61,7 @@ class LogCleaner:
     def waiting_for_checkpoint(
         self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]
     ) -> list[PartitionLog]:
-        """The logs that are due, but have segments that are not synced yet."""
+        """The logs that are due for compaction, but whose segments a checkpoint must sync first."""
         return [
             log
             for log in self._compactable(now_ms)
@@ -89,7 +89,8 @@ class LogCleaner:
 
     def _first_dirty_offset(self, log: PartitionLog) -> int:
         offset = self._logs.files.cleaned_until.get((log.topic, log.partition), 0)
-        # An offset beyond the log's end means that an operator has restored an older copy of the directory.
+        # A compacted offset beyond the log's end means that an operator has restored an older copy of the directory.
+        # Compact such a log from its start.
         return offset if offset <= log.log_end_offset else 0
 
     def start_over(self, log: PartitionLog) -> None:

@@ -149,10 +149,10 @@ class LogConfig:
 
 
 class LogConfigs:
-    """Log configs by topic. Topics with equal settings share one config object.
+    """Builds the `LogConfig` of a topic. Consecutive topics with equal settings share one object.
 
-    `overrides_of(topic)` returns the topic's own settings. `config()` returns the broker's; a changed setting makes
-    a new object."""
+    `overrides_of(topic)` returns the topic's own settings. `config()` returns the broker's config, which is a new
+    object after every change of a setting."""
 
     def __init__(self, *, config: Callable[[], BrokerConfig], overrides_of: Callable[[str], Mapping[str, str]]) -> None:
         self._config = config

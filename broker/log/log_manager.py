@@ -99,7 +99,7 @@ class LogManager:
         # one was missing, if known.
         self.replaced_ends: Mapping[TopicIdPartition, int] = self._opening.replaced_ends
         self._by_name: dict[TopicPartition, PartitionLog] = {}
-        # What the start found: whether the last shutdown was clean, and whether there was any partition.
+        # Set by `load_all`: whether the last shutdown was clean, and whether the data directory had any partition.
         self.was_clean = self.has_partitions = False
         self._directories = PartitionDirectories(self.disk, data_directory)
         self._checkpoints = Checkpoints(self.disk, self.files, self._directories, self._is_current)
@@ -152,8 +152,8 @@ class LogManager:
         for partition in self._opening.in_order(partitions):
             self._opening.load(*partition, clean)
         self._opening.loaded()
-        # The files of the last shutdown must be durably removed before the first append, even if an earlier start
-        # crashed before this sync.
+        # Make the removal of the clean shutdown marker and of the recorded log sizes durable before the first append.
+        # Sync even if they were gone already: an earlier start may have crashed before this sync.
         disk.sync_directory(self.data_directory)
 
     def _adopt(self, log: PartitionLog) -> None:
@@ -301,7 +301,9 @@ class LogManager:
         return self.logs.get((topic_id, partition))
 
     def had_directory(self, key: TopicIdPartition) -> bool:
-        """For a replica without a log: whether the journal or the checkpoint files show that it had a directory."""
+        """Whether the journal or the checkpoint files show that this node once had a directory for the partition.
+
+        Call it for a replica that has no log now."""
         in_journal = key in self.journalled_without_log or key in self._opening.mentioned_without_log
         return in_journal or key in self.files.creation_ids
 

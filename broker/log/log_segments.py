@@ -34,8 +34,9 @@ class ReadPositions:
         self._used: dict[int, tuple[Segment, int]] = {}
 
     def use(self, offset: int) -> tuple[Segment, int] | None:
-        """Returns the position for a read from `offset`, or None. The reader will continue, so its entry is replaced by
-        its next end position."""
+        """Returns the segment and position for a read from `offset`, or None if they are not remembered.
+
+        The entry moves from the ends of reads to the starts, because this reader will next ask for a later offset."""
         place = self._ends.pop(offset, None)
         if place is None:
             return self._used.get(offset)
@@ -251,7 +252,9 @@ class LogSegments(Sequence[Segment]):
         self._drop(self._segments[point.segment_index + 1 :])
         self._changed_segments[segment.base_offset] = segment
         segment.truncate_to(point.offset, point.position)
-        self._directory_changed = True  # producer snapshots are removed, and a crash must not restore them
+        # Sync the directory at the next checkpoint: a truncation also removes producer snapshots, and a crash must not
+        # restore them.
+        self._directory_changed = True
         self.read_positions.clear()
         return segment.log_path
 
@@ -275,7 +278,7 @@ class LogSegments(Sequence[Segment]):
         self.read_positions.clear()
 
     def _drop(self, dropped: list[Segment]) -> None:
-        # The last one first: if the process is killed here, recovery finds no gap.
+        # Remove the newest segment first, so that the remaining ones have no gap if the process is killed here.
         for segment in reversed(dropped):
             self._segments.remove(segment)
             self._changed_segments.pop(segment.base_offset, None)

@@ -70,9 +70,11 @@ class LogOpening:
         self.synced = SyncedLogs()
         # Partitions with missing records, until `decide_later_segments` loads them or takes them offline.
         self._undecided: dict[TopicPartition, tuple[LogIdentity, MissingRecords]] = {}
-        # Partitions that got a new directory after the last checkpoint, which still has the former creation id.
+        # Partitions for which this node created a new directory after the last checkpoint. The checkpoint files still
+        # have the creation id of their former directory.
         self._begun_again: set[TopicIdPartition] = set()
-        # Whether the replay removed records that the journal may not have had yet when they were acknowledged.
+        # Whether the replay removed records that are not in the journal, but may have been acknowledged. See
+        # `_check_end`.
         self.has_cut_unjournalled = False
         # Logs whose directory an operator has put back. Each needs a journal entry that names its directory, because
         # the journal also has entries of the directory that had replaced it.
@@ -168,7 +170,7 @@ class LogOpening:
 
     @property
     def lacks_records(self) -> bool:
-        """Whether records are missing in a directory, and nothing explains it so far."""
+        """Whether some log has missing records, and is neither loaded nor offline yet. See `decide_later_segments`."""
         return bool(self._undecided)
 
     def load_begun_again(self, entries: Iterable[Entry]) -> None:
@@ -260,8 +262,9 @@ class LogOpening:
     def find_entries_of_returned(self, entries: Iterable[Entry]) -> None:
         """For each directory that an operator has put back, find out whether the journal's first entries belong to it.
 
-        They do if the journal also has the entry that began the directory that replaced it. Call it with the whole
-        journal, before `apply`."""
+        While that directory was missing, the node used a substitute. If the journal has the RESTARTED entry that
+        created the substitute, the entries before it belong to the original. Call this with the whole journal, before
+        `apply`."""
         for entry in entries:
             if entry.kind == RESTARTED:
                 decoded = decode(entry.kind, entry.payload)
@@ -301,7 +304,8 @@ class LogOpening:
     def _name_directory(self, replay: LogReplay) -> None:
         """Let the next checkpoint record the creation id of this log's directory.
 
-        The last checkpoint has that of its predecessor if the node was killed soon after it created the directory."""
+        The checkpoint files may still have the id of the partition's previous directory, if the node was killed soon
+        after it created this one."""
         log = replay.log
         if replay.is_described:
             self._files.set_creation((log.topic_id, log.partition), log.creation_id)

@@ -232,8 +232,9 @@ class NewFiles:
 
 
 class PartitionDirectories:
-    """The directories of partitions in a data directory: their names, and what happens to those that are not used any
-    more. `has_changed`: the data directory must be synced."""
+    """Names, deletes and sets aside the partition directories of a data directory.
+
+    `has_changed` is true while the data directory needs a sync."""
 
     def __init__(self, disk: Disk, data_directory: str) -> None:
         self._disk = disk

@@ -217,10 +217,11 @@ class PartitionLog:
         return [header, *buffers]
 
     def synced_entry(self) -> tuple[bytes, Callable[[], None], bool] | None:
-        """Returns a SYNCED entry for everything that is written, the sync that must come before it, and whether it is
-        optional.
+        """Returns (journal entry, sync function, is optional) for records that are stored only in the segments.
 
-        None if the journal must have the records, see synced_entries.py."""
+        The SYNCED entry covers all written records, and may be journalled only after the sync function has run.
+        Producers need not wait for an optional entry. Returns None if the records themselves must go into the journal,
+        see synced_entries.py."""
         sync, end_offset = self.begin_sync(), self.appender.written_end_offset
         if sync is None:
             return None
@@ -271,8 +272,8 @@ class PartitionLog:
     def truncate_unsynced(self, offset: int) -> str | None:
         """Do `truncate_to` without its last sync. Returns the file that must be synced before the next append."""
         assert not self.has_pending, f"{self}: write_out before truncate_to"
-        # Forget earlier SYNCED entries even if no record is removed, so that the next one is not optional. Otherwise a
-        # replay of the TRUNCATE entry would remove later records.
+        # Even if no record is removed, reset the sync state, so that producers wait for the next SYNCED journal entry.
+        # Without that entry, a replay of the TRUNCATE entry would remove their records.
         self._segment_sync = None
         return self._truncate(offset) if offset < self.log_end_offset else None
 
@@ -366,8 +367,8 @@ class PartitionLog:
         if self.is_dirty:
             return
         self.is_dirty = True
-        # Load the producer state now, while its snapshot is at the log's end. Later it would need a scan of newer
-        # batches.
+        # Load the producer state now, while its snapshot is at the log's end. Loading it later would also have to scan
+        # the batches appended in between.
         _ = self.producer_states
         self.segments.active_changed()
         if self.on_dirty is not None:
@@ -417,7 +418,8 @@ class PartitionLog:
         except StorageError as error:
             raise report_failed_read(self, offset, error) from error
         if read.end_offset <= offset and at_least_one_batch and end_offset == self.written_end_offset:
-            self.suspect(offset)  # the next batch claims offsets that it cannot have
+            # No batch was returned although the log has one here, so its offsets are probably damaged.
+            self.suspect(offset)
         return read
 
     def read_for_catch_up(

@@ -323,7 +323,8 @@ def _batches_below(segment: Segment, end_offset: int, start: int = 0) -> Iterato
             return
         yield position, header
         if header.next_offset >= end_offset:
-            return  # the rest may be incomplete after a crash
+            # Do not read the next header: bytes after `end_offset` may be incomplete after a crash.
+            return
 
 
 def _replay_segment(states: ProducerStates, segment: Segment, start_offset: int, end_offset: int) -> None:
@@ -350,7 +351,7 @@ def _replay_batch(
     """Update `states` with one batch. Returns the transaction that it ends, if any. `read` returns its bytes."""
     if header.is_control:
         return _end_transaction(states, header, header.base_offset, read)
-    # A batch that compaction emptied still has the producer's sequence.
+    # Record the batch even if compaction has emptied it: its header still has the producer's sequence.
     states.update(header, header.base_offset)
     return None
 

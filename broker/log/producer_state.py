@@ -47,8 +47,8 @@ VERIFICATIONS_MAX = 10_000
 LATE_AFTER_TIMEOUT_MS = 5 * 60_000
 # How many expiry checks are remembered. An idle producer expires at most 1/20 of `producer.id.expiration.ms` too late.
 CHECKS_KEPT = 20
-# How long producers are kept after a start or a truncation, when it is unknown when they last wrote. One may be about
-# to repeat a batch. By default, clients give up a batch after five minutes at most.
+# The shortest time for which producers are kept after a start or a truncation, when it is unknown when they last wrote.
+# They may still retry a batch, which clients do for at most five minutes by default.
 RESTORED_KEPT_MS = 10 * 60_000
 
 
@@ -116,7 +116,8 @@ class ProducerStates:
         self._unreplicated: list[tuple[int, int]] = []
         self._verifications: dict[int, Verification] = {}
         self.changed = False  # since the last snapshot
-        # Producers that wrote nothing from this offset on may have expired.
+        # All records below this offset were appended longer ago than the expiration time. Only producers whose last
+        # record is below it can expire.
         self.old_until = 0
         # The log end offset at which this state was read from the disk. 0 after the first call of `expire`.
         self.restored_until = 0
@@ -163,9 +164,10 @@ class ProducerStates:
         self.entries[producer_id] = entry
 
     def set_aside(self) -> bool:
-        """Move the producers that have been active for the longest time to `idle`. Returns whether there were any.
+        """Move the producers that were added first from `entries` to the compact store `idle`. Returns whether any
+        moved.
 
-        If they write again, they are found there. Those with an open transaction stay."""
+        Producers with an open transaction stay. An idle producer is taken back when it writes again."""
         oldest = list(islice(self.entries.items(), ENCODED_AT_ONCE))
         for producer_id, _ in oldest:
             del self.entries[producer_id]
@@ -191,8 +193,8 @@ class ProducerStates:
         if epoch == entry.producer_epoch:
             if sequence != entry.next_sequence:
                 if is_transactional and entry.last_offset == NO_OFFSET:
-                    # Only a marker of this producer is known. Its batches have expired, or were deleted before this
-                    # replica began.
+                    # Only a transaction marker of this producer is known, so its next sequence is not. Its batches have
+                    # expired, or were deleted before this replica was created.
                     self._check_first(header)
                     return None
                 earlier = entry.find(sequence, last_offset_delta)
@@ -279,7 +281,8 @@ class ProducerStates:
     def update(self, header: HeaderFields, first_offset: int) -> None:
         """Record an appended data batch of a producer.
 
-        A batch that compaction emptied begins no transaction: its own has ended, and the marker may be gone."""
+        A batch that compaction has emptied does not open a transaction: that transaction has ended long ago, and its
+        marker may have been removed."""
         _, _, _, _, _, attributes, last_offset_delta, _, timestamp, producer_id, epoch, sequence, record_count = header
         entry = self.entries.get(producer_id)
         if entry is None or entry.producer_epoch != epoch:
@@ -410,7 +413,7 @@ class ProducerStates:
 
     @property
     def first_ongoing_offset(self) -> int | None:
-        """First offset of the oldest open transaction. `first_unstable_offset` limits read_committed consumers."""
+        """First offset of the oldest open transaction, or None. For read_committed, use `first_unstable_offset`."""
         return next(iter(self._ongoing.values()), None)
 
     def late_transaction(self, now_ms: int, timeout_max_ms: int) -> LateTransaction | None:

@@ -22,7 +22,8 @@ from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Outline, peek_batch_header
 from millstream.wal import CorruptionError
 
-# Bytes read after the index entry at the end of a stored slice: one index interval and the next header.
+# How many bytes after an offset index entry are read to find the last whole batch of a response that is sent from the
+# file. This covers one index interval and the next batch header.
 BEHIND_ENTRY_BYTES = 8 * 1024
 
 _WALK = Struct(">qi4xb6xi")  # base offset, length, magic, last offset delta
@@ -71,7 +72,8 @@ def read(
     place = segments.read_positions.use(offset) or _locate(segments, offset)
     segment, position = place
     if segment.damage:
-        # Raises KnownDamage at a damaged position, which may be the end of a file that has lost its last batches.
+        # Called only for its check: it raises KnownDamage if `position` is damaged. That includes the end of a file
+        # that has lost its last batches, where the code below would skip to the next segment.
         segment.intact_bytes(position)
     if position >= segment.size_bytes:
         # The remembered position was the end of a segment, or compaction removed everything after it. Continue in the

@@ -84,11 +84,11 @@ def open_log(
     later_segments: LaterSegments,
     synced_end_offset: int = 0,
 ) -> tuple[PartitionLog, VerifiedBatches]:
-    """Open an existing log. `closed_bytes` is the size of its segments at the last clean shutdown, if known.
-    `may_start_later`: nothing says whether retention has deleted its first segments. `synced_end_offset`: see
-    `SyncedLog`.
+    """Open an existing log. Raises StorageError if the log cannot be served.
 
-    Raises StorageError if the log cannot be served."""
+    `closed_bytes` is the size of its segments at the last clean shutdown, if known. With `may_start_later`, the first
+    segment may begin after `log_start_offset`, because the true start offset is unknown. `synced_end_offset` is the
+    offset up to which the segments must have all records according to the journal, see `SyncedLog`."""
     directory = identity.directory
     log_disk = LogDisk(disk, directory)
     names = finish_or_undo_swaps(disk, directory, disk.list(directory))
@@ -100,7 +100,8 @@ def open_log(
     lacks_start = _lacks_start(identity, segments, log_start_offset, later_segments)
     _remove_leftovers(disk, directory, names)
     if not segments or lacks_start:
-        # Insert an empty first segment. Recovery sets the segments after it aside.
+        # The log's start is missing, so insert an empty first segment. Recovery then finds a gap after it, and moves
+        # any later segments out of the log.
         segments.insert(0, Segment(log_disk, directory, log_start_offset, 0))
         disk.create(segments[0].log_path)
         recovery_point = min(recovery_point, log_start_offset)

@@ -97,11 +97,13 @@ class RecoveryPoint:
             raise
 
     def restarted(self) -> None:
-        """Record the new start of a log that is durably empty. A checkpoint that is under way may record it, too."""
+        """Durably record the new start offset of a log that has dropped all its records.
+
+        A checkpoint that is running may record the offset, too."""
         self._lowest_end_offset = self._log.log_start_offset
         if self.files is not None:
             self.files.restarted(self._log.disk, self._log)
-        # Set last, because a checkpoint that ends meanwhile resets it.
+        # Set this flag last, because a checkpoint that ends during the lines above would clear it.
         self.has_new_start = True
 
     def _is_above(self, end_offset: int) -> bool:

@@ -53,7 +53,8 @@ class ReplacedDirectories:
         `returned` is the replay of the directory that was put back."""
         key = (entry.topic_id, entry.partition)
         if entry.kind == REMOVED:
-            self.ends.pop(key, None)  # the replica moved away, and came back
+            # The replica was moved off this node, so the end offset found so far no longer applies.
+            self.ends.pop(key, None)
         if entry.kind == APPEND:
             for _, header in iterate_batches(entry.records):
                 self.ends[key] = max(self.ends.get(key, 0), header.next_offset)

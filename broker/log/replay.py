@@ -65,10 +65,11 @@ class LogReplay:
     start_offset: int  # final log start offset; the log may end before it until the replay is complete
     found_end: int  # log end offset before the replay
     hole: str = ""
-    # The first error of the disk, and the size of the records in all entries since then.
+    # The first disk error of this replay, and the size of the records that were not applied because of it.
     refused: StorageError | None = None
     unapplied_bytes: int = 0
-    # End offset of the journalled records below the first segment. The log must start there or later.
+    # End offset of the records that the journal has, but that lie before the log's first segment. If the final log
+    # start offset is lower, records are missing.
     deleted_end: int = 0
     # Whether the replica was removed and not created again later.
     is_removed: bool = False
@@ -121,7 +122,7 @@ class LogReplay:
         elif entry.kind == SYNCED:
             self._synced(entry)
         elif entry.kind == LOG_START:
-            # Applied in `finish`: the log may still end before this offset.
+            # Only note the new log start offset. `finish` applies it, because the log may not reach it yet.
             self.start_offset = max(self.start_offset, entry.offset)
         elif entry.kind == RESTARTED:
             self._restart(entry.offset)
@@ -130,8 +131,8 @@ class LogReplay:
             earlier = EarlierRecords.decode(entry.offset, bytes(entry.earlier))
             self.log.continue_after(earlier.leader_epochs, earlier.producers)
         elif entry.kind == REMOVED:
-            # The replica may have been moved back later, with the same topic id. The following entries then have all
-            # its records.
+            # Empty the log instead of deleting it: the replica may have been moved back to this node later. The
+            # following journal entries then have all its records.
             self._restart(0)
 
     def _synced(self, entry: LogEntry) -> None:
@@ -161,7 +162,8 @@ class LogReplay:
             self.hole = f"the log should start at {self.start_offset}, but it ends at {end_offset}"
             return
         if self.start_offset < self.deleted_end:
-            # Files of deleted segments stay until a checkpoint has the new log start offset.
+            # The first segments are lost. Retention cannot have removed them, because it keeps their files until a
+            # checkpoint has recorded the new log start offset.
             first = self.log.segments[0].base_offset
             self.hole = f"the log should start at {self.start_offset}, but its first segment begins at {first}"
             return
@@ -208,7 +210,8 @@ class LogReplay:
             self.deleted_end = max(self.deleted_end, min(header.next_offset, first))
             return True
         if header.base_offset < self.verified.start_offset:
-            # Already synced. If the batch ends above the synced part, a later entry truncates it.
+            # The batch starts in the synced part of the log, so it is not appended again. If it ends above that part, a
+            # later journal entry truncates it.
             return True
         return header.next_offset <= self.log.log_end_offset and self.verified.holds(header)
 
@@ -225,8 +228,9 @@ class LogReplay:
     def _truncate(self, offset: int) -> None:
         first = self.log.segments[0].base_offset
         if offset < first:
-            # This truncation is older than the first segment: such a low offset is otherwise journalled as RESTARTED.
-            # So the synced records are newer, but records that this replay appended after them are older.
+            # This truncation happened before the first segment was created: a later one to so low an offset would be
+            # journalled as RESTARTED. So keep the synced records, which are newer than the truncation, and drop only
+            # what follows them.
             offset = max(first, self.verified.start_offset)
         if offset <= self.log.log_end_offset:
             # The missing records were dropped by this truncation.

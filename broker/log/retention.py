@@ -24,9 +24,11 @@ def apply_retention(log: PartitionLog, now_ms: int, high_watermark: int, remote_
 
     `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
     if remote_end_offset is not None and _has_expired_locally(log.active, log.config, now_ms):
-        log.roll()  # only closed segments become remote segments
+        # Close the expired active segment, so that it can be uploaded and then deleted.
+        log.roll()
     if now_ms > log.appender.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
-        log.roll()  # without timestamps, only the clock tells the segment's age
+        # Apply `segment.ms` by the clock, because appends of records without timestamps never trigger it.
+        log.roll()
     expired = _expired_count(log, now_ms, high_watermark, remote_end_offset)
     if expired:
         log.delete_oldest_segments(expired)

@@ -60,7 +60,7 @@ def segment_stem(directory: str, base_offset: int) -> str:
 
 
 class Damage(NamedTuple):
-    """Damaged bytes of a segment, and the offsets between the intact batches around them. The ends are exclusive."""
+    """A damaged range of a segment: its byte positions, and the offsets that it may have held. Ends are exclusive."""
 
     position: int
     end_position: int

@@ -136,7 +136,8 @@ class SegmentCheck:
         self._next_offset = max(offset, expected.base_offset)
         # Where the damage began, while the check looks for the next intact batch.
         self._damaged_from: int | None = None
-        # The last batch, if a gap comes before it: its position, the start of the gap, and its number of offsets.
+        # Set if the previous batch follows a gap in the offsets, so that its base offset may be wrong: (its position,
+        # first offset of the gap, number of offsets in the batch).
         self._after_gap: tuple[int, int, int] | None = None
         # The leader epoch of the last batch, if the log expected another one.
         self._unexpected_epoch: int | None = None
@@ -180,13 +181,15 @@ class SegmentCheck:
         self.position += header.size_bytes
 
     def _overlap(self, header: BatchHeader) -> None:
-        """Handle a batch that overlaps the one before it: one of the two has a wrong base offset.
+        """Handle a batch whose offsets overlap those of the previous batch: one of the two has a wrong base offset.
 
-        The earlier batch is right if no gap comes before it."""
+        The previous batch is trusted unless it follows a gap in the offsets."""
         after_gap = self._after_gap
         self._doubt_last_batch()
         if after_gap is not None and header.base_offset == after_gap[1] + after_gap[2]:
-            self._accept(header)  # this batch is right: the previous one would fill the gap exactly
+            # The previous batch has the wrong base offset: moved to the start of its gap, it would end exactly where
+            # this batch begins.
+            self._accept(header)
         else:
             self.position += header.size_bytes
 
@@ -221,7 +224,8 @@ class SegmentCheck:
     def _continues_at(self, disk: Disk, position: int) -> bool:
         """Whether the intact batches of the segment continue at `position`.
 
-        The value of a record can contain a batch, too. But then no header follows it."""
+        The batch there must be followed by another header or by the end of the segment. Otherwise it may only be a
+        record value that contains a batch."""
         header = self._intact_header(disk, position)
         if header is None or header.base_offset < self._next_offset:
             return False
@@ -274,8 +278,8 @@ class SegmentCheck:
             return True
         if following is not None and following.partition_leader_epoch == epoch and not expected.has_epoch(following):
             return True
-        # A replica that copied a compacted log may have recorded the start of an epoch too late. A repair can then
-        # bring earlier batches of that epoch.
+        # In a compacted log, also accept an epoch between the expected one and the next. A replica that copied such a
+        # log may have recorded the epoch's start too late, and a repair may have added earlier batches of that epoch.
         next_epoch = expected.epoch_of(expected.end_offset) if following is None else following.partition_leader_epoch
         return expected.is_compacted and expected.epoch_of(header.last_offset) < epoch <= next_epoch
 
@@ -309,7 +313,7 @@ def read_or_zeros(disk: Disk, path: str, length: int, position: int) -> bytes:
 def is_one_header_byte_damaged(batch: memoryview, crc: int) -> bool:
     """Whether a batch would have the checksum `crc` if one byte of its header were different.
 
-    A checksum is linear: the changes that single bits cause add up."""
+    A CRC is linear, so the checksums for all 256 values of a byte follow from flipping each of its 8 bits once."""
     header, records = bytearray(batch[CHECKED_FROM:RECORD_BATCH_HEADER_SIZE]), batch[RECORD_BATCH_HEADER_SIZE:]
     found = crc32c(batch[CHECKED_FROM:])
     for position in range(len(header)):
@@ -325,7 +329,9 @@ def is_one_header_byte_damaged(batch: memoryview, crc: int) -> bool:
 
 
 def is_truncated(segment: Segment, end_offset: int) -> bool:
-    """Whether a closed segment whose headers do not lead to its end has lost bytes. Otherwise, a header is damaged."""
+    """Whether a closed segment has lost the end of its file, as opposed to having a damaged batch header.
+
+    Call it when following the batch lengths does not lead exactly to the end of the file."""
     path, size_bytes = segment.log_path, segment.size_bytes
     expected = ExpectedSegment(path, size_bytes, segment.base_offset, end_offset, True, False, ())
     damage = SegmentCheck(expected).run(segment.disk)

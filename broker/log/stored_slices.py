@@ -22,7 +22,7 @@ from weakref import WeakSet
 from millstream.broker.log.disk import HeldFile, LogDisk
 from millstream.wal import CorruptionError, StorageError
 
-# Minimum size of a stored slice for callers that need the bytes in memory.
+# A value for `stored_bytes_min` that no read reaches. With it, a read always returns the bytes in memory.
 NEVER_STORED = 1 << 62
 
 

@@ -60,7 +60,7 @@ class SegmentSync:
     def __init__(
         self, disk: LogDisk, sync_failure: Callable[[], str], sync_failed: Callable[[BaseException], None]
     ) -> None:
-        """`sync_failure`: why a sync of any segment has failed, or empty. `sync_failed` reports that one has."""
+        """`sync_failure()` returns why a sync of any segment has failed, if one has. `sync_failed` records that."""
         self._sync_failure = sync_failure
         self._sync_failed = sync_failed
         self._disk = Disk(disk.filesystem, 1)
@@ -119,11 +119,12 @@ class SegmentSync:
                     self._disk.sync(path)
         except BaseException as error:
             if isinstance(error, StorageError) and not isinstance(error, SyncFailed):
-                # A file could not be opened, for example. The next run must not succeed without it.
+                # The error can be retried, for example because a file could not be opened. Queue the paths again, so
+                # that the next `run` cannot succeed without syncing them.
                 self._paths.extendleft(paths)
             else:
-                # No checkpoint may cover the lost records, not even the last one at the shutdown. After an unexpected
-                # error, nobody knows what was synced.
+                # Records may be lost: the sync failed, or an unexpected error left its result unknown. Record the
+                # failure, so that no later checkpoint declares these records durable, not even the one at shutdown.
                 self._sync_failed(error)
             raise
         if failure := self._sync_failure():

@@ -24,7 +24,7 @@ class Truncation:
         self._log = log
         self._offset = offset
         self._path_to_sync: str | None = None
-        # Loading many producers takes long, so `prepare` does it.
+        # If the producer state is slow to load, let `prepare` restore it on the worker thread.
         snapshots = log.producer_snapshots
         is_slow = snapshots.is_slow_to_load and offset > log.segments[0].base_offset
         self._restore_producers = snapshots.restorer(log.segments, offset) if is_slow else None
@@ -54,9 +54,9 @@ _SIZE = Struct(">I")
 
 @dataclass(frozen=True, slots=True)
 class EarlierRecords:
-    """What a log must know of the records before `end_offset` if it begins there: their leader epochs and producers.
+    """The leader epochs and producer state of the records before `end_offset`, for a log that starts at that offset.
 
-    A new replica gets it from object storage (KIP-405). The journal has it, too, until the next checkpoint."""
+    A new replica gets them from object storage (KIP-405). The journal has them, too, until the next checkpoint."""
 
     end_offset: int
     leader_epochs: LeaderEpochs

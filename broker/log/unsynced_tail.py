@@ -54,7 +54,7 @@ SET_ASIDE_SUFFIX = ".set-aside"
 # The end of a damaged segment is searched for valid batches, and copied, up to this size.
 SET_ASIDE_BYTES_MAX = 64 * 1024 * 1024
 
-# The value of the byte in a batch that tells its format.
+# The magic byte of a v2 record batch. The search for valid batches after damage scans for it.
 _MAGIC = b"\x02"
 
 
@@ -185,7 +185,8 @@ class UnsyncedTail:
                 break
             if 0 <= header.partition_leader_epoch < self.leader_epochs.latest:
                 break  # left over from before a truncation: leader epochs never decrease
-            # The previous process may have stopped after a failed sync; see `Disk.rewrite`.
+            # Write the batch again, so that the next sync covers it. If a sync of the previous process failed, the
+            # batch may be only in the page cache; see `Disk.rewrite`.
             disk.rewrite(segment.log_path, batch, at)
             self._add(segment, batch, header)
             position = at + header.size_bytes
@@ -220,7 +221,9 @@ class UnsyncedTail:
             position += header.size_bytes
 
     def _fits_its_producer(self, header: BatchHeader) -> bool:
-        """Whether a batch has no producer, is the first one of its producer, or follows the last one."""
+        """Whether the header of a damaged batch is plausible, judged by its record count and producer fields.
+
+        The batch must have no producer, start at sequence 0, or continue the sequence of its producer."""
         if not 0 < header.record_count <= header.last_offset_delta + 1:
             return False
         if header.producer_id < 0:
@@ -336,7 +339,7 @@ def _find_valid_batch(disk: Disk, path: str, position: int, end: int, end_offset
         while at >= 0:
             start = at - MAGIC_POSITION
             offset = int.from_bytes(chunk[start : start + 8], "big")
-            # Comparing the offset first saves the checksum of nearly all other places with this byte.
+            # Most matches of the magic byte are not batches. Check the base offset first, to avoid their checksums.
             if end_offset < offset <= end_offset + RELATIVE_OFFSET_MAX and any(
                 verified_batches(disk, path, position + start, end)
             ):

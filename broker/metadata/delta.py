@@ -57,7 +57,7 @@ class MetadataDelta:
         self._configs: dict[tuple[int, str], dict[str, str]] = {}
         # The changed access control entries. None while they are those of the base image.
         self._acls: set[Acl] | None = None
-        # The entities whose quotas change.
+        # The new quotas of each entity whose quotas this delta changes.
         self._client_quotas: dict[QuotaEntity, dict[str, float]] = {}
 
     def replay(self, record: MetadataRecord) -> None:

@@ -67,8 +67,8 @@ TIERED_STORAGE_MIN_LEVEL = 29
 ELIGIBLE_REPLICAS_MIN_LEVEL = 30
 MACHINES_MIN_LEVEL = 31
 MIRRORS_MIN_LEVEL = 31
-# From this level on, mirrors also copy schemas over the interface of a registry. Earlier releases do not know their
-# settings.
+# From this level on, mirrors can also copy schemas through the API of a schema registry. Earlier releases do not know
+# the settings for that.
 MIRRORED_SCHEMAS_MIN_LEVEL = 32
 # From this level on, the names of mirrored topics can have a prefix. Earlier releases do not know the setting.
 TOPIC_PREFIXES_MIN_LEVEL = 33
@@ -100,7 +100,7 @@ def finalized(image: MetadataImage) -> dict[str, int]:
 
 
 def allowed_formats(image: MetadataImage, records: Iterable[MetadataRecord] = ()) -> Formats:
-    """The formats that the finalized metadata.version allows. `records` of the next entry may raise it."""
+    """The formats that the finalized metadata.version allows, or a higher level that one of `records` sets."""
     raised = [each.level for each in records if type(each) is FeatureLevelRecord and each.name == METADATA_VERSION]
     return LEVELS[max([finalized(image)[METADATA_VERSION], *raised])]
 

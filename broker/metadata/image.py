@@ -45,8 +45,8 @@ class BrokerRegistration:
     directory_id: bytes = b""
     # Brokers with the same machine fail together. A broker without one has a machine of its own.
     machine: str | None = None
-    # Whether the broker registered while the controller did not know if the leaders of its partitions are alive. So it
-    # is still in sync, although it may lack records that they have committed.
+    # True if the broker registered while the controller did not know whether the leaders of its partitions are alive.
+    # The broker then stays in their in-sync sets, although it may lack records that those leaders have committed.
     awaits_leaders: bool = False
 
     @property
@@ -74,8 +74,8 @@ class PartitionImage(msgspec.Struct, frozen=True):
     # KIP-455: the running reassignment. Both are subsets of `replicas`.
     adding_replicas: tuple[int, ...] = ()
     removing_replicas: tuple[int, ...] = ()
-    # The directory of the last in-sync replica, if its broker came back with another one. Only a broker with this
-    # directory can lead the partition, or an eligible replica, or the leader that an unclean election chooses.
+    # Set if the broker of the last in-sync replica came back with another data directory: the id of its former one. The
+    # partition then needs a leader with that directory, an eligible replica, or an unclean election.
     last_directory: bytes = b""
     # KIP-966: replicas that are not in sync, but have all committed records. Nothing was committed since they left,
     # because the in-sync set is smaller than min.insync.replicas.

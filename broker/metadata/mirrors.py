@@ -43,7 +43,9 @@ class MirrorEventKind(IntEnum):
 
 
 class MirrorEvent(msgspec.Struct, frozen=True, array_like=True):
-    """Something that a reader of a mirrored partition should know, about the offsets from `offset` to `end_offset`."""
+    """A difference between a mirrored partition and its source, at the offsets from `offset` to `end_offset`.
+
+    `kind` is a `MirrorEventKind`."""
 
     kind: int
     at_ms: int
@@ -52,11 +54,13 @@ class MirrorEvent(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Mirror(msgspec.Struct, frozen=True):
-    """A mirror of another cluster. `settings` are texts, as the user gave them. They can have passwords.
+    """A mirror of another cluster. `settings` are texts, as the user gave them. They can contain passwords.
 
-    `deleted_topics` were promoted and then deleted here, so they are not copied again. `deleted_copies` has the
-    ids of topics that were deleted before that. They are copied again, with other ids: brokers that were away can still
-    have the former records."""
+    `deleted_topics` has the names of topics that were deleted here after their mirroring had stopped. They are not
+    copied again.
+
+    `deleted_copies` has the ids of topics that were deleted here while they were still mirrored. They are copied again
+    under a new id, because brokers that were down may still have records under the former one."""
 
     name: str
     source_cluster_id: str
@@ -74,7 +78,7 @@ class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
     # The partition's own `MirrorState`, or -1 if it has the state of its topic.
     state: int = -1
     reason: str = ""
-    # The end of what was copied, and the source's leader epoch there. -1 until mirroring stops.
+    # The offset up to which the partition was copied, and the source's leader epoch there. -1 until mirroring stops.
     end_offset: int = -1
     leader_epoch: int = -1
     # The number of records that the source deleted before they were copied, since mirroring began.

@@ -26,7 +26,7 @@ class MirrorsDelta:
         self.changed: set[str] = set()
         # The ids of mirrored topics that are new, have another state, or are ordinary topics now.
         self.changed_topics: set[bytes] = set()
-        # (topic id, partition) of what was reported about single mirrored partitions.
+        # The (topic id, partition) of each mirrored partition whose own `MirrorPartition` entry has changed.
         self.changed_partitions: set[tuple[bytes, int]] = set()
 
     @property

@@ -31,8 +31,8 @@ FORMAT_VERSION = 8
 RESOURCE_TOPIC = ResourceType.TOPIC.value
 RESOURCE_BROKER = ResourceType.BROKER.value
 RESOURCE_GROUP = ResourceType.GROUP.value
-# Some settings of the broker "1", or of all brokers (""), are stored for the name "1+" or "+". Nodes of earlier
-# releases would fail on these settings, and do not read these names.
+# Suffix of the resource name for broker settings that earlier releases would fail on. Such settings are stored under
+# "1+" instead of "1" (or "+" for all brokers), and earlier releases do not read those names.
 APART_SUFFIX = "+"
 
 
@@ -87,7 +87,7 @@ class BrokerRegistrationRecord(_Record, frozen=True, tag="broker_registration"):
     features: dict[str, tuple[int, int]] = msgspec.field(default_factory=dict)
     # KIP-858: id of the broker's data directory. A new disk has a new id.
     directory_id: bytes = b""
-    # See `BrokerRegistration`.
+    # For `machine` and `awaits_leaders`, see the fields of `BrokerRegistration` in image.py.
     machine: str | None = None
     awaits_leaders: bool = False
 
@@ -149,11 +149,12 @@ class PartitionChangeRecord(_Record, frozen=True, tag="partition_change"):
     # KIP-455: the running reassignment. Empty lists end it.
     adding_replicas: list[int] | None = None
     removing_replicas: list[int] | None = None
-    # The directory of the last in-sync replica, if its broker came back with another one. The next leader resets it.
+    # The id of the former data directory of the last in-sync replica, if its broker came back with another one. It is
+    # cleared when the partition gets a leader. See `PartitionImage.last_directory`.
     last_directory: bytes | None = None
     # KIP-966: see `PartitionImage`.
     eligible_replicas: list[int] | None = None
-    # The new leader may lack committed records, and that was accepted. The other replicas may delete theirs.
+    # True for an unclean election: the new leader may lack committed records, and the other replicas may truncate them.
     is_unclean: bool = False
 
 

@@ -50,7 +50,8 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
     segment_id: bytes  # a fresh random number for each attempt
     leader_epoch: int  # of the leader that copies it
     base_offset: int  # of the segment file. Its indexes are relative to this offset
-    start_offset: int  # the first record to read here. The segment before has the earlier ones
+    # The first offset that is read from this segment. Earlier records are read from the previous remote segment.
+    start_offset: int
     end_offset: int
     size_bytes: int  # of the segment file
     max_timestamp: int  # -1 if no record has one
@@ -96,9 +97,9 @@ class RemoteLog(msgspec.Struct, frozen=True):
     # --- replay ------------------------------------------------------------------------------------------------
 
     def with_segment(self, segment: RemoteSegment, state: RemoteState) -> RemoteLog:
-        """Add a segment, or give it another state.
+        """Returns a copy of this log in which `segment` is added with `state`, or moved to that state.
 
-        A node that starts does this for every segment, so it must not search all of them each time."""
+        A starting node calls this once for each segment, so it must avoid a linear search of `segments`."""
         copying = _without(self.copying, {segment.segment_id})
         if state is RemoteState.DELETING:
             return msgspec.structs.replace(

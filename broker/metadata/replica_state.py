@@ -21,14 +21,15 @@ from millstream.broker.metadata.image import NO_LEADER, MetadataImage, Partition
 class ReplicaState(IntEnum):
     # The replica has every record that it ever acknowledged, as far as its node knows.
     WHOLE = 0
-    # Its files are missing, damaged, or end before records that are known to be committed.
+    # The replica's files are missing, damaged, or end before records that are known to be committed.
     LOST_RECORDS = 1
-    # It has no records, and nothing on its node says that it ever had any.
+    # The replica has no records, and nothing on its node says that it ever had any.
     NEVER_WRITTEN = 2
-    # It follows a leader that lacks committed records of this replica.
+    # The replica has committed records that its leader lacks.
     AHEAD_OF_LEADER = 3
-    # Its files are damaged or incomplete, and its node does not open them until an operator has acted. Controllers of
-    # earlier versions ignore this state, so it is only reported when the metadata does not count on the replica.
+    # The replica's files are damaged or incomplete, and its node does not open them until an operator has acted.
+    # Controllers of earlier versions ignore this state, so it is only reported when the metadata does not count on the
+    # replica.
     OFFLINE = 4
 
 
@@ -48,11 +49,11 @@ class ReplicaReport(NamedTuple):
 ReplicaReports = Mapping[tuple[bytes, int], ReplicaReport]
 
 
-# `PartitionImage.last_directory` if the broker of the last in-sync replica has the same directory as before, but lost
-# records of this partition. It is the id of no directory, so older versions of the program elect no leader either.
+# A special value of `PartitionImage.last_directory`: the last in-sync replica has lost records, although its broker has
+# the same directory as before. No directory has this id, so older releases elect no leader either.
 FILES_LOST = b"\xff" * 16
-# `PartitionImage.last_directory` if the last in-sync replica may have an old version of its files. It leads if no
-# eligible replica is left.
+# A special value of `PartitionImage.last_directory`: the last in-sync replica may have an old version of its files.
+# That replica only becomes the leader if no eligible replica is left.
 MAY_BE_OLD = b"\xfe" * 16
 
 

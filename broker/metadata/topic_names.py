@@ -16,7 +16,7 @@ INTERNAL_TOPICS = frozenset({CONSUMER_OFFSETS, TRANSACTION_STATE, SHARE_GROUP_ST
 
 # A partition directory is named `<topic>-<partition>`. This limit keeps it below 255 bytes, the usual maximum.
 TOPIC_NAME_LENGTH_MAX = 249
-# Limit of the names in one message. Clients cannot read a message of more than 32,767 bytes.
+# How many topic names one error message lists at most. Clients cannot read a message of more than 32,767 bytes.
 NAMED_MAX = 20
 
 _LEGAL_NAME = re.compile(r"[a-zA-Z0-9._-]+")

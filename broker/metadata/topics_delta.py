@@ -17,7 +17,7 @@ from millstream.broker.metadata.records import (
 )
 from millstream.broker.metadata.topic_names import collision_key, is_internal
 
-# By name, by id, and the names by collision key, as in the image.
+# The three topic mappings of an image: topics by name, topics by id, and topic names by collision key.
 TopicMaps: TypeAlias = tuple[Mapping[str, TopicImage], Mapping[bytes, TopicImage], Mapping[str, str]]
 
 
@@ -108,7 +108,7 @@ class TopicsDelta:
             removing_replicas=(
                 old.removing_replicas if record.removing_replicas is None else tuple(record.removing_replicas)
             ),
-            # A leader has all committed records, so the former directory does not matter any more.
+            # Clear `last_directory` once a leader is elected: the partition no longer waits for that directory.
             last_directory=last_directory if record.leader in (None, NO_LEADER) else b"",
             eligible_replicas=(
                 old.eligible_replicas if record.eligible_replicas is None else tuple(record.eligible_replicas)
@@ -156,7 +156,8 @@ class TopicsDelta:
             self.deleted.append(topic)
         for topic_id, in_progress in self._topics.items():
             topic = in_progress.image()
-            # A mirrored topic has the id of its source. So a deleted id can return, for example with a new mirror.
+            # A topic whose id this delta has removed counts as new. Ids can return, because a mirrored topic has the id
+            # of its source.
             previous = None if topic_id in self._removed_ids else base.topics_by_id.get(topic_id)
             by_name[topic.name] = topic
             by_id[topic_id] = topic

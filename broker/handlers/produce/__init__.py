@@ -58,7 +58,8 @@ Refused = Mapping[PartitionKey, KafkaError]
 # Topics of the request that the sender may not write to.
 Denied = Sequence[tuple[TopicProduceData, KafkaError]]
 
-# Requests with more partitions are served in slices.
+# A request with more partitions than this is handled a few milliseconds at a time, so that other requests are served in
+# between.
 PARTITIONS_AT_ONCE = 500
 # A response names the new leaders of at most so many partitions. The client finds the others in the metadata.
 LEADER_HINTS_MAX = 500
@@ -149,7 +150,7 @@ async def _produce_in_slices(
 
 
 async def _hand_over(services: Services, context: RequestContext, request: ProduceRequest) -> Deferred:
-    """Wait until other brokers lead, and pass the records on to them.
+    """While this broker shuts down: wait until other brokers lead its partitions, and pass the records on to them.
 
     The new leaders check the permissions of this node, not those of the client. So this node checks the client's
     permissions again."""
@@ -251,7 +252,7 @@ class GeneralProduce(PendingProduce):
         self.listener_name = context.session.listener_name
         self.answer = Deferred()
         self.response = ProduceResponse()
-        # By index of the partition in the request.
+        # The response of each partition, in the order of the request.
         self._partitions: list[PartitionProduceResponse] = []
         self._all_appended: asyncio.Future[None] | None = None
 

@@ -26,15 +26,15 @@ from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceRespo
 from millstream.protocol.produce_bytes import PartitionSpan, read_produce
 from millstream.protocol.produce_responses import AppendedNumbers, produce_response
 
-# As the `deferred` of a pending response, this lets the connection start its next produce request. All requests share
-# one object, because it has nothing to cancel.
+# Set as `PendingResponse.deferred` to let the connection start its next produce request before this one is answered.
+# All requests share this object, because it has nothing to cancel.
 PIPELINED = Deferred()
 
 # From this size on, the fast path checks how long a request blocks the event loop. A smaller request has at most 120
 # batches, and none unpacks to more than 1 MiB.
 _LONG_REQUEST_BYTES_MIN = 8192
 
-# A placeholder for calls that only check the type of a response. The fast path creates no response object.
+# A placeholder for `count_usage`, which only checks the type of a response. The fast path creates no response object.
 _RESPONSE = ProduceResponse()
 
 FLEXIBLE_MIN_VERSION = 9
@@ -49,8 +49,8 @@ LocalTopic = tuple[bytes, Mapping[int, Partition], list[PartitionSpan]]
 class FastProduce(PendingProduce):
     """A produce request of the fast path. Call `append_all` or `take_over` directly after creating it.
 
-    `encoded` is the response if there are no `corrections`. These are by index in the request: partitions that were
-    refused, or appended later than the others. There are rarely any."""
+    `encoded` is the response, encoded in advance. `corrections` replaces its results for the rare partitions that were
+    refused or appended later, by their index in the request."""
 
     __slots__ = ("corrections", "encoded", "response")
 
@@ -83,7 +83,9 @@ class FastProduce(PendingProduce):
         self.encoded: bytes | bytearray = produce_response(self.version, response.correlation_id, responses)
 
     def take_over(self, response: PendingResponse, encoded: bytes, promise: Promise) -> None:
-        """Take over a request from one_batch.py, which has appended its only batch. The caller then ends its wait."""
+        """Continue a request that one_batch.py has appended, but cannot answer with its prepared response.
+
+        The caller then calls `durable` or `replicated`."""
         self.response = response
         self.corrections = None
         self.encoded = encoded
@@ -101,7 +103,8 @@ class FastProduce(PendingProduce):
             self.promises.append(NO_PROMISE)
             return index, -1, -1, -1
         if result is None:
-            self.response.deferred = None  # the connection's next request waits
+            # The batch will be appended later. To keep the order, the connection's next request must wait for that.
+            self.response.deferred = None
             return index, -1, -1, -1
         return index, result.base_offset, result.log_append_time_ms, result.log_start_offset
 

@@ -25,10 +25,11 @@ from millstream.protocol.messages.produce import (
 
 # A request with more partitions is answered with NOT_LEADER_OR_FOLLOWER, and its client finds the new leaders.
 PARTITIONS_MAX = 500
-# These clients continue at once when an error response names the new leader (KIP-951), but wait when a connection is
-# closed. So they get the error.
+# Software names of clients whose records are not passed on to the new leader. They switch at once when an error
+# response names that leader (KIP-951), but pause when a connection is closed. So they get the error.
 FOLLOW_LEADER_HINTS = frozenset({"kgo"})
-# The new leader checks the permissions of this node, which may be fewer than those of the client.
+# Errors with which the new leader denies this node the write. It checks the permissions of this node, which may be
+# fewer than the client's, so the client must send the records itself.
 NODE_DENIED = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED})
 # How often to send the records to a new leader, which may not have learned of its election yet. With the pauses of
 # `RETRY_S`, the attempts take about two seconds.

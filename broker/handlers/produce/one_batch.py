@@ -20,7 +20,8 @@ from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.produce_bytes import read_one_batch
 from millstream.protocol.produce_responses import one_batch_response
 
-# (services, response encoder, correlation id, version, acks, timeout in ms): what only `FastProduce` needs
+# The fields of a request that are only needed if `FastProduce` takes it over: (services, response encoder, correlation
+# id, version, acks, timeout in ms).
 _Request = tuple[Services, Encoder, int, int, int, int]
 
 
@@ -81,7 +82,8 @@ class OneBatchResponse(PendingResponse):
         self, connection: Connection, request_bytes: int, encoded: bytes, promise: Promise, request: _Request
     ) -> None:
         """`encoded` is the response that is sent if nothing goes wrong."""
-        # The base class's `__init__` is not called. `_hand_over` sets the other fields, which only `respond` needs.
+        # Hot path: skip the base class's `__init__`. Its other fields are only needed by `respond`, and `_hand_over`
+        # sets them before that is called.
         self.connection = connection
         self.request_bytes = request_bytes
         self.frame = None

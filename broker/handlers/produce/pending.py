@@ -32,11 +32,11 @@ _TRANSACTIONAL = 0x10
 # When a request has used the event loop for this long, `LargeBatches` appends its remaining batches.
 LOOP_MS_MAX = 10
 
-# The message for a storage error. The writer of a log reports only the code, because it fails the waits of many
-# requests at once.
+# The error message that a producer gets with a storage error. It is generic, because a failed write passes only an
+# error code to the requests that wait for it.
 STORAGE_MESSAGE = "the disk of the broker refused the records; `millstream cluster health` and the broker's log say why"
 
-# The promise of a partition that does not wait for the group commit of the request.
+# A placeholder in `PendingProduce.promises` for a partition whose result does not depend on the group commit.
 NO_PROMISE = Promise(None)
 
 
@@ -65,11 +65,12 @@ class PendingProduce:
         self.acks = acks
         self.timeout_ms = timeout_ms
         self.has_transactional_id = has_transactional_id
-        # By index of the partition in the request.
+        # For each partition, in the order of the request: the `Promise` that says after the group commit whether its
+        # append still holds.
         self.promises: list[Promise] = []
         # Batches that `LargeBatches` has not appended yet.
         self.unappended = 0
-        # Waits that have not ended yet. The first one is the group commit, see `durable`.
+        # The number of events that the response still waits for. It starts at 1, for the group commit; see `durable`.
         self.outstanding = 1
 
     def response_at(self, place: int) -> PartitionProduceResponse:
@@ -127,7 +128,7 @@ class PendingProduce:
             self.all_appended()
 
     def wait_for_replicas(self, partition: Partition, end_offset: int) -> None:
-        """Wait for the high watermark of the partition at the next place."""
+        """Add the request's next partition. The response waits until its high watermark reaches `end_offset`."""
         place = len(self.promises)
         self.promises.append(NO_PROMISE)
         self.outstanding += 1
