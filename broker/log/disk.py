@@ -91,8 +91,8 @@ class Disk:
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
         self.filesystem = filesystem
-        # The disk reserve: space that is held back, and released when the disk is full. While it is released, only
-        # segments of internal topics may grow.
+        # Space that the node holds back for itself in case the disk fills up. While `reserve.is_in_use`, the disk is
+        # full and only segments of internal topics may grow.
         self.reserve = _NO_RESERVE
         self._limit = open_files_max
         self._files: OrderedDict[str, File] = OrderedDict()
