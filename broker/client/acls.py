@@ -21,7 +21,8 @@ from millstream.protocol.messages.acls import (
     DescribeAclsResponse,
 )
 
-# In filters: any type, and all patterns that affect a name.
+# Values for ACL filters. ANY matches every value of a field. MATCH selects every pattern that applies to a resource
+# name.
 ANY = 1
 MATCH = 2
 EVERYTHING = DeleteAclsFilter(
@@ -66,7 +67,7 @@ def acls_for(
     operations: Iterable[Operation],
     pattern: PatternType,
 ) -> list[Acl]:
-    """An entry for each combination of subject, resource and operation. The cluster has only a literal name."""
+    """An ACL for each combination of subject, resource and operation. The cluster resource is always LITERAL."""
     return [
         Acl(
             resource,

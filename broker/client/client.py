@@ -30,7 +30,8 @@ if TYPE_CHECKING:
 
 RETRY_BACKOFF_S = 0.1
 _TOPIC_NAME_RULE = "this is not a valid name. A name has up to 249 ASCII letters, digits, '.', '_' and '-'"
-# `unreachable` tries a broker again after this multiple of the time that the last attempt took.
+# The method `unreachable` tries to connect to a failed broker again after this multiple of the time that the failed
+# attempt took.
 UNREACHABLE_PAUSE_FACTOR = 4
 
 # Key types of FindCoordinator.
@@ -55,7 +56,7 @@ class Bootstrap:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why something fails, and a time of the monotonic clock."""
+    """An error's text, with a monotonic time: when it first occurred, or when to try again."""
 
     why: str
     at_s: float
@@ -69,7 +70,7 @@ class Client:
         self._connections: dict[Address, Connection] = {}
         self._brokers: dict[int, Address] = {}
         self._leaders: dict[TopicPartition, int] = {}
-        # Without a first successful connection there are no retries: the address is probably wrong.
+        # Lost connections are only retried after one has succeeded. Before that, the address is probably wrong.
         self._has_connected = False
         # The last error of the action that is being retried, and when the first one came. Other threads may read it.
         self.retrying: Failure | None = None
@@ -250,7 +251,7 @@ class Client:
     def with_leader(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         """The partitions that have a leader now.
 
-        A request about another partition would wait for one until the timeout."""
+        Use it before a request about many partitions, because one without a leader would block it until the timeout."""
         wanted = list(partitions)
         if not wanted:
             return []
@@ -261,7 +262,7 @@ class Client:
     def unreachable(self, led: Iterable[TopicPartition]) -> dict[TopicPartition, str]:
         """The partitions whose leader accepts no connection, and why. `led` is a result of `with_leader`.
 
-        A leader behind a firewall takes until the timeout to fail. So it is not tried at each call."""
+        Failures are cached for a while, because connecting to a leader behind a firewall only fails at the timeout."""
         leaders = {one: self._brokers.get(self._leaders.get(one, -1)) for one in led}
         known = {address: each for address, each in self._unreachable.items() if each.at_s > time.monotonic()}
         for address in filter(None, set(leaders.values()) - known.keys()):

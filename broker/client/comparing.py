@@ -58,7 +58,7 @@ class Log:
             yield from records
 
     def has_bytes(self, size_bytes: int) -> bool:
-        """Whether its batches have at least this size, with markers and aborted records. Reads that much."""
+        """Whether the partition has at least `size_bytes`, with markers and aborted records. Reads up to that much."""
         end = list_offsets(self.client, [self.partition], LATEST)[self.partition].offset
         progress = Progress({self.partition: self.start()}, {self.partition: end}, is_wanted=lambda _: False)
         while progress.fetched_bytes < size_bytes and progress.unfinished():
@@ -92,7 +92,8 @@ class ProducedCopies:
 
     def __init__(self, log: Log) -> None:
         self._log = log
-        # None until two records have differed in nothing but their timestamps.
+        # Whether `log` replaces timestamps (LogAppendTime). None until a record and its copy differ only in the
+        # timestamp.
         self.has_append_time: bool | None = None
 
     def match(self, record: Record, copy: Record) -> bool:
@@ -110,9 +111,9 @@ class ProducedCopies:
 
 
 def end_alike(one: Log, other: Log, end: int) -> bool:
-    """Whether both have the same records just before the offset `end`, committed or not. They are then equal up to it.
+    """Whether both logs have the same records just before the offset `end`, committed or not.
 
-    False if one of them cannot be read there now."""
+    Callers take this as proof that the logs are equal up to `end`. False if either cannot be read there now."""
     try:
         first, second = (fetch_batch(log.client, log.partition, end - 1) for log in (one, other))
         if first.error_code or second.error_code:
@@ -127,7 +128,9 @@ def end_alike(one: Log, other: Log, end: int) -> bool:
 
 
 def batches_agree(one: Buffer, other: Buffer, end: int) -> bool | None:
-    """Compares the first batch of two answers, in the offsets before `end` that both have. None if there are none.
+    """Whether the first batches of two fetch results have equal records at the offsets before `end` that both have.
+
+    None if they share no such offset.
 
     Raises KafkaError if a batch cannot be decoded."""
     ours, theirs = ({each.offset: each for each in _records_of_first(data)} for data in (one, other))

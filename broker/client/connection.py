@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from millstream.broker.security.client import ClientSecurity
 
 Address = tuple[str, int]
-# The nodes of this project also have private APIs for its command line.
+# A key of Kafka's APIs, or of the private APIs that Millstream nodes offer to the command line.
 AnyApi = ApiKey | PrivateApiKey
 
 CLIENT_ID = "millstream-cli"
@@ -60,7 +60,7 @@ class Connection:
         self._client_id = client_id
         self._correlation_id = 0
         self._timeout_s = timeout_s
-        # KIP-219: after a response with a throttle time, the broker reads no request until then.
+        # The monotonic time until which the broker ignores this connection after a throttled response (KIP-219).
         self._muted_until_s = 0.0
         self._socket = connected or open_socket((host, port), timeout_s, security, client_id=client_id)
         self._socket.settimeout(timeout_s)
@@ -212,7 +212,7 @@ def _write(connected: socket.socket, request: Request, header: RequestHeader) ->
         data = encode(request, header.api_version)
     except struct.error:
         raise ClientError("a number is too large for Kafka's protocol") from None
-    except UnicodeEncodeError:  # without the text, which may be a secret
+    except UnicodeEncodeError:  # the message omits the text, which may be a secret
         raise ClientError("a name or value is not UTF-8 text") from None
     connected.sendall(frame(encode_request_header(header), data))
 

@@ -35,7 +35,7 @@ from millstream.protocol.records import (
     verify_crc,
 )
 
-# Version 13 identifies topics by id, not by name.
+# The last Fetch version that names topics. Later ones identify them by id.
 FETCH_BY_NAME_MAX_VERSION = 12
 FETCH_BYTES = 50 * 1024 * 1024
 PARTITION_BYTES = 4 * 1024 * 1024
@@ -76,7 +76,7 @@ class Progress:
 def consume(client: Client, progress: Progress) -> Batches:
     """Yields a partition and its records, batch by batch, until all partitions are at their end.
 
-    `progress` includes a batch only after the caller has requested the next one.
+    The position in `progress` moves past a batch only when the caller asks for the next one.
     """
     while partitions := progress.unfinished():
         yield from fetch_once(client, progress, partitions)
@@ -143,9 +143,9 @@ def fetch(
 
 
 def add_in_order(topics: list[FetchTopic], wanted: FetchPartition, name: str, topic_id: bytes = ZERO_UUID) -> None:
-    """Add a partition to the end of a request, also if its topic is there already.
+    """Append a partition to a Fetch request, repeating its topic's entry if that keeps the order.
 
-    Only the first partition with records may exceed the limits (KIP-74), so each must be able to come first."""
+    The order matters because only the first partition with records may exceed the size limits (KIP-74)."""
     if not topics or topics[-1].topic != name:
         topics.append(FetchTopic(topic=name, topic_id=topic_id))
     topics[-1].partitions.append(wanted)
@@ -154,7 +154,7 @@ def add_in_order(topics: list[FetchTopic], wanted: FetchPartition, name: str, to
 def fetch_batch(
     client: Client, partition: TopicPartition, offset: int, *, read_committed: bool = False, last_epoch: int = -1
 ) -> PartitionData:
-    """The answer with the one batch that has this offset, or the next batch. It can have an error code.
+    """Fetch the one batch that contains `offset`, or else the next batch. The result can have an error code.
 
     If a quota leaves the partition out, this asks again until the timeout. Raises ClientError or KafkaError."""
     deadline = time.monotonic() + client.timeout_ms / 1000

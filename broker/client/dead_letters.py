@@ -43,17 +43,19 @@ from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.records import Header, Record
 
 HEADER_PREFIX = "__dlq.errors."
-# Headers of a record that is back in its topic: how often that happened, and its last dead letter.
+# The headers of a record that a redrive has written back to its topic: how often it was written back, and the position
+# of its last dead letter.
 COUNT_HEADER, FROM_HEADER = "redrive-count", "redrive-from"
 DELAY_HEADERS = ("deliver-after", "deliver-at", "retry_topic-backoff-timestamp")
 NO_COPY = "the record was deleted, and its dead letter has no copy"
-# How many letters are given back in one write. They all go to the same partition.
+# How many dead letters are written back to their topic in one step. They all go to the same partition.
 LETTERS_AT_ONCE = 200
-# Brokers limit the metadata of an offset (offset.metadata.max.bytes).
+# The size limit of the progress, which is stored as an offset's metadata (offset.metadata.max.bytes).
 METADATA_BYTES_MAX = 4096
-# Originals are read one by one, with the rest of their batch.
+# The fetch size for reading a dead letter's original record. It is small, because each fetch is for one record.
 ORIGINAL_BYTES = 64 * 1024
-# The progress must outlast the letters, and not only offsets.retention.minutes.
+# How long the broker keeps the offsets with a redrive's progress. If they expired before the dead letters, those would
+# be written back twice.
 PROGRESS_RETENTION_MS = 10 * 365 * 24 * 3600 * 1000
 
 
@@ -80,7 +82,8 @@ class DeadLetter:
 class _Position:
     """The progress of a redrive in one partition of the queue.
 
-    All letters before `offset` are back, and those in `done`."""
+    The dead letters before `offset`, and those in `done`, have been written back to their topics. Those in `pending`
+    are being written to the partition `into`, which ended at `from_offset` before."""
 
     offset: int = 0
     done: set[int] = field(default_factory=set)
@@ -92,7 +95,7 @@ class _Position:
         return number < self.offset or number in self.done
 
     def skip(self, start: int, end: int) -> None:
-        """Skip offsets that have no letter of the group. `done` gets them only if an earlier letter is not back yet."""
+        """Mark the offsets from `start` to `end` as done, because they have no dead letter of this group."""
         self.advance()
         if start <= self.offset:
             if self.done:
@@ -118,9 +121,10 @@ class _Position:
 
 @dataclass(slots=True)
 class Interrupted:
-    """The letters that an interrupted run was writing, and how many of them were written.
+    """Counts of the dead letters that an interrupted redrive was writing back.
 
-    `unknown` are the others, if the topic has deleted records since. They are written again."""
+    `written` of the `pending` ones were found in their topic. `unknown` ones were not found, but the topic has deleted
+    records since. They are written again, and may be duplicates."""
 
     pending: int = 0
     written: int = 0
@@ -142,7 +146,8 @@ class DeadLetterQueue:
         self._client = client
         self._group = group
         self._progress_group = f"{group}-redrive"
-        # A letter can name any topic, because other clients may write to the queue, too. Only these are accepted.
+        # The topics that the group reads. Dead letters are only written back to these, because any client that may
+        # write to the queue could forge one that names another topic.
         self._read_topics = {name for name, _ in share_offsets(client, group)}
         self._partitions = [(topic, index) for index in client.partitions(topic)]
         self._known = committed_with_metadata(client, self._progress_group)
@@ -155,15 +160,15 @@ class DeadLetterQueue:
                 self._settle(queue, position)
 
     def letters(self, until_s: float = math.inf) -> Iterator[DeadLetter]:
-        """The letters that are not back yet, up to the present end of the queue, or as far as it is read at `until_s`.
+        """Yields the dead letters that were not written back yet, up to the present end of the queue.
 
-        That is a time of `time.monotonic`. A queue can have millions of letters of other groups."""
+        Stops early at the monotonic time `until_s`, because a queue can have millions of letters of other groups."""
         starts = first_offsets(self._client, self._partitions)
         ends = end_offsets(self._client, self._partitions)
         for queue in self._partitions:
             position = self._positions[queue]
             expected = start = max(position.offset, starts[queue])
-            position.skip(position.offset, start)  # deleted
+            position.skip(position.offset, start)  # these offsets were deleted from the queue
             for _, records in consume(self._client, Progress({queue: start}, {queue: ends[queue]})):
                 if time.monotonic() > until_s:
                     return
@@ -177,7 +182,10 @@ class DeadLetterQueue:
                         yield letter
 
     def with_key(self, letters: Iterable[DeadLetter], key: bytes) -> Iterator[DeadLetter]:
-        """The letters whose original record has this key. A letter has it only if the group copies records."""
+        """The dead letters whose original record has this key.
+
+        The original is read from its topic, because a letter only has the key if the group copies records into
+        letters."""
         for together in _grouped(letters):
             source = together[0].source
             records = {} if self.problem(source) else self._records(source, together)
@@ -189,7 +197,7 @@ class DeadLetterQueue:
         """Why no letter goes back to this partition, or None."""
         topic, index = source
         try:
-            # A topic that was deleted is not created again.
+            # Check that the topic exists, because producing to a deleted topic could create it again.
             if index not in self._client.partitions(topic):
                 return f"topic {topic} has no partition {index}"
         except (ClientError, KafkaError) as error:
@@ -217,8 +225,8 @@ class DeadLetterQueue:
             return
         self._require_no_other_run(queue)
         position = self._positions[queue]
-        # Repeated letters count as done without a write. An interruption loses nothing, because the first letter of the
-        # same record is not marked as done before it is written.
+        # A second dead letter for the same record is marked as done without a write. This is safe after an
+        # interruption, because the first letter stays open until it is written.
         repeated = _repeated(letters, records)
         position.done |= repeated
         outcome.returned += len(repeated)
@@ -244,13 +252,15 @@ class DeadLetterQueue:
         )
 
     def _records(self, source: TopicPartition, letters: Iterable[DeadLetter]) -> dict[int, Record]:
-        """What to write, by the number of the letter. Letters whose record is lost are missing."""
+        """The record to write back for each dead letter, keyed by the letter's offset.
+
+        A letter is left out if its original is deleted and the letter has no copy of it."""
         originals = self._originals(source, {letter.offset for letter in letters})
         found = {}
         for letter in letters:
             copy, original = letter.record, originals.get(letter.offset)
             has_copy = copy.key is not None or copy.value is not None
-            # The topic may have been created again, with other records.
+            # Check that the record at this offset is still the original, because the topic may have been created again.
             is_same = original is not None and (
                 (original.key, original.value) == (copy.key, copy.value)
                 if has_copy
@@ -262,7 +272,9 @@ class DeadLetterQueue:
         return found
 
     def _originals(self, source: TopicPartition, offsets: Collection[int]) -> dict[int, Record]:
-        """The records themselves, as far as they still exist. Dead letters may lack their contents or headers."""
+        """Read the original records at `offsets`, as far as they exist.
+
+        Dead letters may lack their content or headers."""
         found: dict[int, Record] = {}
         first = first_offsets(self._client, [source])[source]
         end = end_offsets(self._client, [source])[source]
@@ -282,7 +294,7 @@ class DeadLetterQueue:
         names = {f"{queue[0]}-{queue[1]}@{number}".encode(): number for number in position.pending}
         written: set[int] = set()
         try:
-            # The last letters may still wait for replicas.
+            # Wait until the interrupted run's last writes are committed, so that the search below sees them.
             end = committed_end(self._client, position.into)
             first = first_offsets(self._client, [position.into])[position.into]
         except Unreachable:
@@ -336,9 +348,9 @@ class DeadLetterQueue:
 
 
 def _repeated(letters: Iterable[DeadLetter], records: Mapping[int, Record]) -> set[int]:
-    """Letters whose record has an earlier letter, too.
+    """The offsets of the dead letters that duplicate an earlier letter for the same record.
 
-    A broker that takes over a share partition writes a dead letter again if it does not know that it was written."""
+    Duplicates occur when a broker takes over a share partition without knowing that a letter was already written."""
     found: set[int] = set()
     seen: set[tuple[int, int, bytes | None, bytes | None]] = set()
     for letter in letters:
@@ -358,7 +370,7 @@ def has_redrive_progress(client: Client, group: str) -> bool:
 
 def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter | None:
     """Parse a dead letter. None if the record is no dead letter of this group."""
-    # The original headers come first, and may have the same names.
+    # The record's original headers may have the same names as the dead letter's. They come first, so the letter's win.
     values = {key.removeprefix(HEADER_PREFIX): value or b"" for key, value in record.headers if _is_own(key)}
     try:
         if values["group"].decode() != group:
@@ -377,7 +389,10 @@ def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter |
 
 
 def _is_letter_for(letter: Record, timestamp: int) -> bool:
-    """Whether a record with this timestamp existed when the letter was written. Its producer's clock may be ahead."""
+    """Whether a record with this timestamp can be the original of the dead letter, and not a later record.
+
+    It must be no newer than the letter, or have the timestamp that the letter names, as a producer's clock may be
+    ahead."""
     return timestamp <= letter.timestamp or (f"{HEADER_PREFIX}timestamp", b"%d" % timestamp) in letter.headers
 
 
@@ -386,7 +401,7 @@ def _is_own(header: str) -> bool:
 
 
 def _delays_all(client: Client, group: str) -> bool:
-    """Whether the group delays jobs without a header. False if the user may not read its settings."""
+    """Whether the group delays every record (`share.delivery.delay.ms`). False if its settings cannot be read."""
     try:
         found = describe_configs(client, ResourceType.GROUP, group, keys=["share.delivery.delay.ms"])
     except KafkaError:
@@ -397,7 +412,7 @@ def _delays_all(client: Client, group: str) -> bool:
 def _headers(record: Record, letter: DeadLetter, group_delays_all: bool) -> list[Header]:
     """The headers for a record that is given back: those of the original, and where the record comes from.
 
-    The job has waited already, so it is due at once."""
+    Any delivery delay is set to 0, because the record has already waited once."""
     counts = [int(value) for key, value in record.headers if key == COUNT_HEADER and value and value.isdigit()]
     kept = [
         (key, value) for key, value in record.headers if not _is_own(key) and key not in (COUNT_HEADER, FROM_HEADER)

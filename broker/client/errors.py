@@ -41,5 +41,5 @@ def check(error_code: int, message: str | None, *, about: str) -> None:
     if error_code == ErrorCode.NONE:
         return
     text = message or about
-    # Many messages name the subject themselves.
+    # Prefix the message with `about`, unless the broker's message already begins with it.
     raise KafkaError(ErrorCode(error_code), text if text.startswith(about) else f"{about}: {text}")

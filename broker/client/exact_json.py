@@ -22,18 +22,22 @@ class ExactNumber(float):
 
 
 def read_number(text: str) -> float:
-    """For `parse_float` of `json.loads`."""
+    """Parse a JSON number with a fraction or an exponent, keeping its exact digits. For `parse_float`."""
     number = float(text)
     return number if repr(number) == text else ExactNumber(text)
 
 
 def read_exactly(text: str) -> Any:
-    """NaN and Infinity become text, because JSON has no such numbers. Raises ValueError and RecursionError."""
+    """Parse JSON, keeping the exact digits of numbers.
+
+    NaN and Infinity become text, because JSON has no such numbers. Raises ValueError and RecursionError."""
     return json.loads(text, parse_float=read_number, parse_constant=str)
 
 
 def write_exactly(value: Any, separators: tuple[str, str] = (", ", ": ")) -> str:
-    """One line, in which single surrogates are escaped. Raises ValueError for NaN and Infinity."""
+    """Encode a value as one line of JSON, keeping the exact digits of numbers, and escaping lone surrogates.
+
+    Raises ValueError for NaN and Infinity."""
     return _text(value, separators).encode("utf-8", "backslashreplace").decode()
 
 
@@ -45,7 +49,7 @@ def _text(value: Any, separators: tuple[str, str]) -> str:
             return encode(value)
     comma, colon = separators
     parts: list[str] = []
-    # Each value with the text before it. A closing bracket is a text without a value.
+    # A stack of what is left to write, as (text before the value, value). A closing bracket has _NO_VALUE.
     pending: list[tuple[str, Any]] = [("", value)]
     while pending:
         before, each = pending.pop()

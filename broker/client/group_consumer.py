@@ -60,7 +60,7 @@ REJOIN_CODES = frozenset(
 
 
 class GroupConsumer:
-    """Commits the positions every `INTERVAL_S`, before a rebalance, and in `close`.
+    """Consumes one topic for a group. Commits the positions every `INTERVAL_S`, before a rebalance, and in `close`.
 
     With `partitions`, it reads those without joining the group. Otherwise it joins the group and reads the partitions
     that are assigned to it. `start_of` returns the start positions of partitions without a committed offset.
@@ -120,7 +120,7 @@ class GroupConsumer:
         self._membership.leave()
 
     def _commit_and_heartbeat(self) -> bool:
-        """Does nothing until `INTERVAL_S` has passed since the last call. Returns whether there was a rebalance."""
+        """Commit and send a heartbeat, at most once every `INTERVAL_S`. Returns whether there was a rebalance."""
         now_s = time.monotonic()
         if now_s < self._next_commit_s:
             return False

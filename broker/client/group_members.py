@@ -101,7 +101,8 @@ def classic_members_of(group: DescribedGroup) -> list[Member]:
 def _assignment(data: bytes) -> list[tuple[str, int]]:
     """Decode the partitions of a member.
 
-    Empty if the client uses a format of its own, because brokers do not check assignments."""
+    Empty if the data cannot be decoded. Clients may use a format of their own, because brokers do not check
+    assignments."""
     try:
         assignment = decode_embedded(ConsumerProtocolAssignment, data)
     except ProtocolError:

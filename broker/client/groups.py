@@ -43,7 +43,8 @@ from millstream.protocol.messages.groups import (
 class GroupDescription:
     """The state and members of a group.
 
-    `coordinator` is an address. The members of groups that are not of consumers have no `assignment`."""
+    `coordinator` is the coordinator's address. Members have an empty `assignment` if the group does not consume
+    topics."""
 
     group: str
     state: str

@@ -23,9 +23,9 @@ STALLED = "STALLED"
 # The kind of `Skipped` for records that the source got after their mirrored topic was promoted.
 LATE = "late records"
 COPY_LATE = "Stop the producers at the source. `millstream mirrors copy-late {}` appends these records here"
-# How a message begins about something that could not be compared.
+# The prefix of messages about something that could not be compared.
 NOT_CHECKED = "Not checked"
-# What happens next in the states that are not explained by a reason.
+# For each state of a mirrored partition, the text that tells the user what happens next.
 NEXT_STEPS = {
     "PAUSED": "`millstream mirrors resume {}` continues",
     "LOG_TRUNCATION": "the copy is being compared with its source, and then goes on by itself",
@@ -33,22 +33,24 @@ NEXT_STEPS = {
     STALLED: "nothing is copied although records wait, or may wait. The mirror keeps trying",
     STOPPED: "the topic accepts writes. `millstream mirrors verify {}` shows whether it has all that the source has",
 }
-# Where an outgoing mirror keeps its table of offsets, at the target.
+# The topic at the target in which an outgoing mirror records which target offset each copied record has.
 TABLE_TOPIC = "mirror-offsets.{}.internal"
-# A node first copies what is missing, and thousands of groups and schemas take minutes. Without an answer, nobody would
-# know whether the mirrored topics accept writes.
+# How long the client waits for commands that first copy groups and schemas, which can take minutes. If it gave up
+# early, the user would not know whether a promotion has happened.
 COPYING_S_MAX = 600.0
 
 
 class CreateMirror(msgspec.Struct, tag="create"):
-    """Copy the topics that `settings` name. `existing`: also into topics that exist here, which lose what the source
-    does not have."""
+    """Create a mirror that copies the topics that `settings` select.
+
+    With `existing`, it also copies into topics that already exist here. Their records that the source does not have are
+    deleted."""
 
     name: str
     settings: dict[str, str]
     existing: bool = False
 
-    def __repr__(self) -> str:  # without passwords
+    def __repr__(self) -> str:  # leaves out the settings, which can contain passwords
         return f"CreateMirror({self.name!r})"
 
 
@@ -58,15 +60,16 @@ class AlterMirror(msgspec.Struct, tag="alter"):
     name: str
     settings: dict[str, str | None]
 
-    def __repr__(self) -> str:  # without passwords
+    def __repr__(self) -> str:  # leaves out the settings, which can contain passwords
         return f"AlterMirror({self.name!r})"
 
 
 class ChangeTopics(msgspec.Struct, tag="change"):
     """A command for the topics of a mirror.
 
-    `action` is pause, resume, recover, promote or failover. `compare` shows what the source got after `promote`,
-    `compare-briefly` gives up after a few seconds, and `copy-late` appends it.
+    `action` is pause, resume, recover, promote or failover, or one of three for records that the source got after a
+    promotion: `compare` reports them, `compare-briefly` does so with a timeout of a few seconds, and `copy-late`
+    appends them to the promoted topics.
 
     `topics` is a regular expression. `dry_run` only returns what would happen."""
 
@@ -86,7 +89,7 @@ class SyncMirror(msgspec.Struct, tag="sync"):
 
 
 class CopySchemas(msgspec.Struct, tag="schemas"):
-    """Copy new schemas of all mirrors now. Nodes ask themselves this when a client wants one that is not here yet."""
+    """Copy the new schemas of all mirrors now. A node sends this when a client asks for a schema that is missing."""
 
 
 class DeleteMirror(msgspec.Struct, tag="delete"):
@@ -97,10 +100,11 @@ class DeleteMirror(msgspec.Struct, tag="delete"):
 class DescribeMirrors(msgspec.Struct, tag="describe"):
     """Ask for the status of the mirror `name`, or of all if it is empty.
 
-    `of_node`: only what the asked node knows. Nodes ask each other this.
+    With `of_node`, the answer has only what the asked node knows itself. Nodes use this to ask each other.
 
-    With `rows_max`, the answer has `totals`, and only so many partitions of each mirror, from number `skip` on. Topics
-    that have failed come first. `topics`: the node lists only the partitions of these topics, and has totals, too."""
+    With `rows_max`, the answer has `totals`, and lists at most that many partitions of each mirror, after leaving out
+    the first `skip`. Failed topics come first. With `topics`, a node lists only the partitions of those topics, and
+    adds totals."""
 
     name: str = ""
     of_node: bool = False
@@ -113,7 +117,7 @@ Command = CreateMirror | AlterMirror | ChangeTopics | SyncMirror | CopySchemas |
 
 
 class Event(msgspec.Struct, omit_defaults=True):
-    """Something that the mirrored topic lacks, or may lack. `end_offset` is exclusive."""
+    """A range of offsets in which a mirrored partition has lost records, or may have. `end_offset` is exclusive."""
 
     kind: str
     time_ms: int
@@ -142,7 +146,7 @@ class PartitionStatus(msgspec.Struct, omit_defaults=True):
     # The leader epoch of the source's last copied record.
     source_epoch: int = -1
     lost_records: int = 0
-    # Why it failed, or the last error.
+    # Why the partition has failed, or else the last error while copying it.
     reason: str = ""
     retry_in_ms: int | None = None
     events: list[Event] = []
@@ -189,11 +193,11 @@ class MirrorStatus(msgspec.Struct, omit_defaults=True):
     source_cluster_id: str = ""
     # The node that looks for new topics, groups and settings. -1 if none does.
     node_id: int = -1
-    # When it last did, by its clock.
+    # When that node last looked for new topics, groups and settings, as Unix time by its own clock.
     refreshed_ms: int | None = None
     # Why the source cannot be read.
     problem: str = ""
-    # Without the values of passwords.
+    # The mirror's settings, with the values of passwords hidden.
     settings: dict[str, str] = {}
     skipped: list[Skipped] = []
     topics: list[TopicStatus] = []
@@ -208,14 +212,15 @@ class Outcome(msgspec.Struct, omit_defaults=True):
 
     topics: list[str] = []
     messages: list[str] = []
-    # Why it was not done. Empty if it was.
+    # The reasons why the command was refused. Empty if it was carried out.
     refusals: list[str] = []
     # Whether some topics have another state now, although others were refused.
     has_changed: bool = False
-    # What reading both sides has shown, and records that the source got after the promotion.
+    # The differences that a comparison of source and copy has found. `late` has the partitions with records that the
+    # source got after the promotion.
     differences: list[str] = []
     late: list[Skipped] = []
-    # Of `copy-late`: how many records it has appended, and whether it must be repeated.
+    # For `copy-late`: how many records were appended, and whether the command must be repeated for more.
     appended: int = 0
     has_more: bool = False
 
@@ -259,7 +264,7 @@ def incoming_mirrors(client: Client, question: DescribeMirrors) -> list[MirrorSt
 
 
 def mirrored_topics(client: Client) -> dict[str, str] | None:
-    """The topics that this cluster copies, each with the id of the cluster from which.
+    """Maps each topic that this cluster is mirroring to the id of its source cluster.
 
     None if the login may not see its mirrors."""
     mirrors = incoming_mirrors(client, DescribeMirrors())
@@ -290,7 +295,7 @@ def promoted_ends(topics: Iterable[TopicStatus]) -> dict[tuple[str, int], int]:
 def describe_mirrors(client: Client, name: str = "") -> list[MirrorStatus]:
     """All mirrors, or the one with this name. Raises KafkaError if there is none."""
     found = send_command(client, DescribeMirrors(name), list[MirrorStatus])
-    if name and not found:  # a cluster without mirrors does not look for a name
+    if name and not found:  # a cluster without mirrors returns an empty list instead of an error
         raise KafkaError(ErrorCode.RESOURCE_NOT_FOUND, f"there is no mirror {name}. This cluster has none")
     return found
 

@@ -20,7 +20,7 @@ THROTTLED_RATES = ("leader.replication.throttled.rate", "follower.replication.th
 class Move:
     """The move of one partition to other replicas.
 
-    `bytes` is how much is copied over the network. None if nobody knows."""
+    `bytes` is how much is copied over the network, or None if the partition's size is unknown."""
 
     topic: str
     partition: int
@@ -49,7 +49,7 @@ def moves_to(after: Assignments, before: Assignments, sizes: Mapping[TopicPartit
 def throttle_settings(
     moves: Iterable[Move], nodes: Iterable[int], bytes_per_second: int
 ) -> dict[tuple[ResourceType, str], dict[str, str]]:
-    """The settings of topics and brokers with which each node copies at most so much."""
+    """The topic and broker settings that limit these moves to `bytes_per_second` on each node."""
     sources: dict[str, list[str]] = {}
     targets: dict[str, list[str]] = {}
     for move in moves:

@@ -32,10 +32,10 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 
-# Later versions identify topics by id, not by name.
+# The last versions of OffsetFetch and OffsetCommit that name topics. Later ones identify them by id.
 OFFSET_FETCH_BY_NAME_MAX_VERSION = 9
 OFFSET_COMMIT_BY_NAME_MAX_VERSION = 9
-# Later versions have no retention time.
+# The last version of OffsetCommit that has a retention time.
 OFFSET_COMMIT_RETENTION_MAX_VERSION = 4
 GROUPS_MIN_VERSION = 8
 
@@ -123,13 +123,13 @@ def _offsets_by_time(
 
 
 def committed_end(client: Client, partition: TopicPartition) -> int:
-    """The end offset of a partition, when all records that its leader has now are committed.
+    """Wait until all records that the partition's leader has now are committed, and return the end offset.
 
     LATEST alone leaves out records that wait for replicas. Raises KafkaError if this takes too long."""
     log_ends: list[int] = []
 
     def check_end() -> int:
-        # A new leader may not have all records of the former one.
+        # Ask for the log end at each attempt, and wait for the lowest one, because a new leader may have a shorter log.
         log_ends.append(_log_end(client, partition))
         end_offset = list_offsets(client, [partition], LATEST)[partition].offset
         if end_offset < min(log_ends):
@@ -144,7 +144,7 @@ def _log_end(client: Client, partition: TopicPartition) -> int:
     name, index = partition
     [topic] = client.metadata([name]).topics
     epoch = next((each.leader_epoch for each in topic.partitions if each.partition_index == index), -1)
-    # The current leader epoch ends at the end of the log.
+    # Ask where the current leader epoch ends. That is the log end offset, which includes uncommitted records.
     wanted = OffsetForLeaderPartition(partition=index, leader_epoch=epoch)
     request = OffsetForLeaderEpochRequest(
         replica_id=CONSUMER_REPLICA, topics=[OffsetForLeaderTopic(topic=name, partitions=[wanted])]
@@ -159,7 +159,8 @@ def _log_end(client: Client, partition: TopicPartition) -> int:
 class CommittedOffset:
     """An offset that a group has committed.
 
-    `leader_epoch` is that of the record before the offset, or -1. `metadata` is the text of the consumer."""
+    `leader_epoch` is that of the record before the offset, or -1. `metadata` is the text that the consumer committed
+    with it."""
 
     offset: int
     leader_epoch: int = -1

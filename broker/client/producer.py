@@ -22,14 +22,15 @@ from millstream.protocol.messages.transactions import InitProducerIdRequest, Ini
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Compression, Header, Record, build_batch
 
-# Later versions identify topics by id.
+# The last Produce version that names topics. Later ones identify them by id.
 PRODUCE_BY_NAME_MAX_VERSION = 12
 NO_TOPIC_ID = bytes(16)
 
 # Must stay below the broker's message.max.bytes, which is 1 MiB by default.
 BATCH_BYTES = 512 * 1024
 RECORD_OVERHEAD_BYTES = 32
-# For a record that is too large without compression. All consumers read gzip, and zstd finds distant repetitions.
+# The next codec to try for a record that the broker refuses as too large. gzip comes first, because all consumers read
+# it. zstd also finds repetitions that are far apart.
 STRONGER_COMPRESSION = {Compression.NONE: Compression.GZIP, Compression.GZIP: Compression.ZSTD}
 
 
@@ -38,7 +39,9 @@ class InvalidRecord(ClientError):
 
 
 class RecordsRefused(Exception):
-    """The broker has refused these records. `reasons` has their numbers. All others are written."""
+    """The broker has refused some records, and written the rest.
+
+    `reasons` says why, keyed by the `number` that each record was given in `Producer.add`."""
 
     def __init__(self, reasons: Mapping[int, str]) -> None:
         super().__init__(f"{len(reasons)} records were refused")
@@ -72,7 +75,8 @@ class Producer:
         self._compresses_too_large = compresses_too_large
         [found] = client.topics([topic], create=True)
         known = sorted(partition.partition_index for partition in found.partitions)
-        # If the topic is deleted, a broker that creates missing topics would write to a new one with the same name.
+        # Produce by topic id where possible. By name, records could go to a new topic of the same name after a
+        # deletion.
         self._topic_id = found.topic_id
         self._max_version = PRODUCE_BY_NAME_MAX_VERSION if found.topic_id == NO_TOPIC_ID else None
         self._partitions = known if partition is None else [partition]

@@ -26,7 +26,7 @@ Entity = frozenset[tuple[str, str | None]]
 
 
 def comparable(entity: Entity) -> Entity:
-    """The same entity for all ways to write an IP address."""
+    """Normalise an entity's IP address, so that different spellings of one address compare equal."""
     return frozenset((kind, canonical_host(name) if name and kind == "ip" else name) for kind, name in entity)
 
 

@@ -25,7 +25,7 @@ from millstream.protocol.messages.replicas import (
 
 PREFERRED, UNCLEAN = 0, 1
 
-# By node, topic and partition.
+# The size in bytes of each replica, by (node id, topic, partition).
 ReplicaSizes = dict[tuple[int, str, int], int]
 
 
@@ -75,7 +75,9 @@ def replica_sizes(client: Client) -> ReplicaSizes:
 
 
 def check_directories(client: Client, expected: Mapping[int, set[str]]) -> None:
-    """Raises ClientError if a node has its data elsewhere. Replicas cannot be moved between directories."""
+    """Raise ClientError if a node lacks a log directory that is `expected` of it.
+
+    This is only checked, because replicas cannot be moved between directories."""
     for node_id, directories in sorted(expected.items()):
         response = client.retry(partial(_describe_log_dirs, client, node_id))
         check(response.error_code, None, about=f"cannot read the data directory of node {node_id}")

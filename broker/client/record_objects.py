@@ -51,7 +51,8 @@ def _decoded_fields(name: str, decoded: Decoded | None) -> dict[str, Any] | None
     try:
         value = read_exactly(decoded.text)
     except (ValueError, RecursionError):
-        return None  # too many digits or levels for Python
+        # Python cannot parse so many digits or nesting levels, so the caller shows the raw bytes.
+        return None
     fields = {name: value, f"{name}_schema": decoded.schema}
     return {**fields, f"{name}_is_encoded_null": True} if value is None else fields
 

@@ -41,6 +41,6 @@ def _delete_records(
                 name = f"{found.name}-{result.partition_index}"
                 error = KafkaError(code, f"{name}: {_REASONS[code]}" if code in _REASONS else name)
                 if code.retriable:
-                    raise error  # Deleting the same records twice does no harm.
+                    raise error  # retry the whole request, which is safe: deleting records twice does no harm
                 failures.append(error)
     return first, failures

@@ -24,7 +24,7 @@ class RegistryRefused(ClientError):
 
     @property
     def is_failure(self) -> bool:
-        """Whether it could not answer, so that another node of the registry may."""
+        """Whether this is a server error (5xx), so that another node of the registry may succeed."""
         return str(self.code).startswith("5")
 
 
@@ -42,7 +42,7 @@ class RegistryClient:
         except ValueError:
             host, port, parts = None, None, urlsplit("")
         if not host or parts.scheme not in ("http", "https"):
-            # Without the address, which may contain a password.
+            # The message omits the given address, which may contain a password.
             raise ClientError("use an address such as http://127.0.0.1:8081 for the schema registry")
         self._url = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}{parts.path.rstrip('/')}"
         self._timeout_s = timeout_s
@@ -81,7 +81,8 @@ def read_answer(status: int, content: bytes, address: str) -> Any:
         found = json.loads(content)
     except ValueError:
         found = None
-    # A proxy in front of a registry that restarts can answer 404, too, but without the number of an error.
+    # A 404 only means "not found" if it has the registry's error code. A proxy also answers 404 while the registry
+    # restarts.
     if status == HTTPStatus.NOT_FOUND and isinstance(found, dict) and found.keys() & {"error_code", "code"}:
         return None
     if status == HTTPStatus.OK and found is not None:

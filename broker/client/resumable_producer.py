@@ -74,7 +74,7 @@ def next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Re
 def _send(
     client: Client, topic: str, producer_id: int, batches: dict[int, list[Record]], counts: dict[int, int]
 ) -> None:
-    """Send one batch to each partition. Removes the batches that the partitions have now, and advances `counts`."""
+    """Send one batch to each partition. Removes those that are settled from `batches`, and advances `counts`."""
     for connection, led in client.by_leader([(topic, index) for index in batches]):
         encoded = {
             (topic, index): build_batch(
@@ -108,7 +108,7 @@ def counts_of_leaders(client: Client, topic: str, partitions: Iterable[int]) -> 
 
 
 def counts_in_log(client: Client, partition: TopicPartition, start: int, end: int) -> Counts:
-    """The producers of the batches between two offsets."""
+    """How many records each producer has written, by the sequence numbers of the batches between two offsets."""
     counts: Counts = {}
 
     def note(header: BatchHeader) -> bool:
@@ -117,5 +117,6 @@ def counts_in_log(client: Client, partition: TopicPartition, start: int, end: in
         return False
 
     for _ in consume(client, Progress({partition: start}, {partition: end}, is_wanted=note)):
-        pass  # only messages of old formats, which have no producer
+        # `note` does the work. Only old-format messages, which have no producer, get here.
+        pass
     return counts

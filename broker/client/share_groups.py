@@ -49,9 +49,9 @@ class ShareOffset:
     in_work: int = 0
     retried: int = 0
     next_due_ms: int | None = None
-    # The leader has not read all due times yet. It continues at the next request.
+    # Whether `delayed` may be too low, because the leader has not read the due times of all records yet.
     may_have_more_delayed: bool = False
-    # Locks that have expired lately, and the Unix time of the last one.
+    # How many record locks have expired recently, and the Unix time of the last expiry.
     expired_locks: int = 0
     last_expiry_ms: int | None = None
 
@@ -65,7 +65,7 @@ class Queue:
 
 
 def queue_request(group: str) -> DescribeShareGroupOffsetsRequest:
-    """Asks for what `read_queue` returns. The coordinator of the group answers."""
+    """The request whose response `read_queue` parses. Send it to the group's coordinator."""
     return DescribeShareGroupOffsetsRequest(
         groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)],
         unknown_tagged_fields=[(JOBS_TAG, b"")],
@@ -115,14 +115,20 @@ def share_offsets(client: Client, group: str) -> dict[TopicPartition, ShareOffse
 
 
 class SharePosition(NamedTuple):
-    """The group has finished all records before `start`, and `finished` later ones. None if that is not known."""
+    """A share group's position in a partition.
+
+    It has finished all records before `start`. `finished` counts the later ones that it has finished, and is None if
+    that is unknown."""
 
     start: int
     finished: int | None
 
 
 def share_positions(client: Client, group: str, topics: Collection[str]) -> dict[TopicPartition, SharePosition]:
-    """Where a group goes on in these topics. The stored start offset can be that before the last acknowledgement."""
+    """A share group's position in each partition of `topics`.
+
+    The stored start offset can lag behind the last acknowledgement, so a partition without lag counts as read to its
+    end."""
     read = [one for one, each in share_offsets(client, group).items() if one[0] in topics and each.start is not None]
     # Read the end offsets before the lag, so that the lag covers at least the records up to these ends.
     ends = end_offsets(client, client.with_leader(read))

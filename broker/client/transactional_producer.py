@@ -36,11 +36,12 @@ ADD_PARTITIONS_MAX_VERSION = 3
 END_MAX_VERSION = 4
 # The pause before a retry. After a transaction has ended, its markers take a few milliseconds.
 RETRY_S = 0.01
-# A leader waits for its followers for this share of the client's timeout. Its answer then names the slow partitions.
+# A Produce request's timeout, as a share of the client's. It is shorter, so that the leader can still answer and name
+# the partitions whose followers are slow.
 REPLICATION_SHARE = 0.75
 SEQUENCE_MASK = 0x7FFF_FFFF
 
-# A broker answers with these before it appends anything. After other errors, the batch may be in the log.
+# The Produce errors that a broker returns before it appends anything. After other errors, the batch may be in the log.
 NOT_WRITTEN = frozenset(
     {
         ErrorCode.CORRUPT_MESSAGE,
@@ -56,7 +57,7 @@ NOT_WRITTEN = frozenset(
         ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT,
     }
 )
-# AddPartitionsToTxn refuses single partitions with these.
+# The errors with which AddPartitionsToTxn refuses a single partition, and not the whole transaction.
 NOT_ADDED = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 # Encodes a batch for a producer id, its epoch and the sequence number of the first record. Returns the batch, and how
@@ -112,7 +113,8 @@ class TransactionalProducer:
         """Add partitions to the transaction. The result has those that cannot be written now."""
         written = Written()
         if new := set(partitions) - self._added:
-            # The transaction could not end before each of its partitions has a leader.
+            # Leave out partitions without a reachable leader, because the transaction could not end until they have
+            # one.
             for one in new.difference(self._client.with_leader(new)):
                 written.refuse(one, ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader, or does not exist")
             for one, why in self._client.unreachable(new - written.refused.keys()).items():

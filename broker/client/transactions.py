@@ -172,7 +172,7 @@ def _write_abort_marker(client: Client, transaction: OpenTransaction) -> None:
         producer_epoch=producer.producer_epoch,
         transaction_result=False,
         topics=[WritableTxnMarkerTopic(name=transaction.topic, partition_indexes=[index])],
-        # -1 if the partition has no marker of this producer yet.
+        # The producer's coordinator epoch is -1 if the partition has no marker of it yet. Send 0 then.
         coordinator_epoch=max(0, producer.coordinator_epoch),
     )
     leader = client.leader(transaction.topic, index)

@@ -34,7 +34,9 @@ class Credential:
 
 
 def describe_users(client: Client, users: Sequence[str] | None = None) -> dict[str, dict[str, int]]:
-    """The iterations of each mechanism, sorted by user. Without `users`, all. Raises KafkaError for an unknown one."""
+    """The SCRAM iteration count of each user, by mechanism. Sorted by user.
+
+    Without `users`, all are described. Raises KafkaError for an unknown user."""
     request = DescribeUserScramCredentialsRequest(users=[UserName(name=name) for name in users] if users else None)
     response = client.send_to_any(request, DescribeUserScramCredentialsResponse)
     check(response.error_code, response.error_message, about="users")
@@ -48,7 +50,8 @@ def describe_users(client: Client, users: Sequence[str] | None = None) -> dict[s
 def alter_user(client: Client, user: str, *, set: Sequence[Credential] = (), delete: Sequence[str] = ()) -> None:
     """Set and delete SCRAM credentials of a user.
 
-    `delete` are mechanisms. Kafka takes only one change of a user in a request, so it gets them one by one."""
+    `delete` has the mechanisms to remove. Apache Kafka refuses several changes of one user in a request, so they are
+    then sent one by one."""
     mechanisms = [*(each.mechanism for each in set), *delete]
     request = AlterUserScramCredentialsRequest(
         deletions=[ScramCredentialDeletion(name=user, mechanism=SCRAM_MECHANISMS[each]) for each in delete],

@@ -28,12 +28,12 @@ def clone_backup(backup: str, directories: Mapping[int, str]) -> None:
     """Copy the backup to the data directory of each node, by node id. The nodes then form a new cluster.
 
     Every node has a replica of every partition. Partitions that the backup lacks are empty. Nothing is synced to disk.
-    Raises StorageError if the backup is incomplete or of a newer version, UnknownMetadata if only its metadata are, and
-    CorruptionError with file and position if it is damaged."""
+    Raises StorageError if the backup is incomplete or of a newer version, UnknownMetadata if only its metadata log is
+    too new, and CorruptionError with file and position if it is damaged."""
     require_one_process(backup)
     manifest = read_manifest(backup)
     if not all(_is_whole(f"{backup}/{name}", size, crc) for name, (size, crc) in manifest.files.items()):
-        check_backup(backup)  # takes longer, and raises the error that explains it
+        check_backup(backup)  # a slower check, which raises an error that says what is damaged
     cluster_id, nodes = uuid_text(new_uuid()), list(directories)
     for node_id, data in directories.items():
         _copy_files(backup, manifest, data)

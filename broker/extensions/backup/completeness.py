@@ -42,7 +42,9 @@ NAMED_MAX = 5
 
 @dataclass(slots=True)
 class Completeness:
-    """Names of partitions by their result in the table above. `moving` are those whose replicas were changing."""
+    """Partition names by how completely a backup has them. The module's docstring defines each field.
+
+    `moving` has the partitions that were being reassigned, and have a replica on a node outside the backup."""
 
     lost: list[str] = field(default_factory=list)
     new: list[str] = field(default_factory=list)
@@ -83,7 +85,7 @@ class CopiedNode:
         """The partitions that had a directory, according to the checkpoint files and the journal."""
         found: set[TopicIdPartition] = set()
         for name in (HIGH_WATERMARKS, CREATION_IDS):
-            with suppress(CorruptionError):  # a node starts without them, too
+            with suppress(CorruptionError):  # a damaged checkpoint file is ignored, as it is when a node starts
                 found.update(read_by_topic_id(self._disk, f"{self._directory}/{name}"))
         if not any(name.startswith(f"{JOURNAL}/") for name in self._files):
             return found
@@ -112,7 +114,8 @@ def newest_metadata(nodes: Iterable[CopiedNode]) -> MetadataImage:
 def compare(image: MetadataImage, copied: Sequence[CopiedNode]) -> Completeness:
     """Compare the partitions in the metadata with those in the backup.
 
-    `image` is the newest metadata. The first of `copied` is process 0, or the only node."""
+    `image` is the newest metadata. The first of `copied` is the main node, which is the only one unless it runs with
+    `serve --processes`."""
     nodes: dict[int, CopiedNode | None] = dict.fromkeys(_processes_of(image, copied))
     nodes |= {node.node_id: node for node in copied}
     found = Completeness()
@@ -137,11 +140,15 @@ def compare(image: MetadataImage, copied: Sequence[CopiedNode]) -> Completeness:
 
 
 def _processes_of(image: MetadataImage, copied: Sequence[CopiedNode]) -> list[int]:
-    """The other processes of this service. The backup must have them, even if their directories are gone."""
+    """The node ids of the additional processes that `serve --processes` runs beside the first node of `copied`.
+
+    The backup must have them, even if their directories are gone."""
     node_id = copied[0].node_id
     machine = image.machines_of([node_id])
     if len(copied) == 1 and machine != {f"node-{node_id}"}:
-        return []  # an operator may have given separate nodes such ids, and the same `broker.machine`
+        # Assume a single process. Separate nodes can have the same `broker.machine` and ids that look like those of
+        # processes.
+        return []
     return [
         other
         for other in image.brokers

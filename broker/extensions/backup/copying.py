@@ -8,8 +8,8 @@ The journal has every append since the last checkpoint, and no checkpoint is mad
 node replays the journal, all partitions have the same state: that of the moment when the journal was copied. The
 metadata are newer than the records, never older: no leader epoch, topic id or producer id is used twice.
 
-The processes of a service take each step together, and process 0, which has the newest metadata, comes last. Step 2 is
-repeated until the backups have all partitions that the metadata gives to these nodes, see `completeness.py`.
+With `serve --processes`, all processes take each step together. The main one, which has the newest metadata, is last.
+Step 2 is repeated until the backups have all partitions that the metadata gives to these nodes (`completeness.py`).
 
 With flush=interval, the journal lacks the last interval. With flush=os there is none, and each partition has the state
 of the moment when it was copied.
@@ -49,7 +49,10 @@ ATTEMPTS_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Created:
-    """The result of `create_backup`. `manifest` is that of process 0, and `bytes` counts all processes."""
+    """The result of `create_backup`.
+
+    With `serve --processes`, each process has its own backup. `manifest` is that of the main process, and `bytes` is
+    the total size of all."""
 
     manifest: Manifest
     bytes: int
@@ -61,8 +64,9 @@ def create_backup(
 ) -> Created:
     """Copy the data directory `data`, with those of other processes in it, to `target`, which must be empty or missing.
 
-    `bytes_per_second` limits step 1. Without it, step 1 is slow while clients write, see `yielding_to_clients`. Step 2
-    is not delayed, because the node postpones its clean-up meanwhile.
+    `bytes_per_second` limits the first, full copy. Without it, that copy slows down while clients write
+    (`yielding_to_clients`). The final copy of what has changed is never slowed, because the node postpones its clean-up
+    meanwhile.
     Raises WrongDirectory, DirectoryInUse, UnknownMetadata, StorageError, and CorruptionError if `data` is damaged.
     """
     first = NodeBackup(data, target)
@@ -101,10 +105,10 @@ def _require_processes(data: str, processes: Sequence[int]) -> None:
 
 
 def _until_complete(copies: Sequence[NodeBackup], require_processes: Callable[[], None]) -> tuple[int, Completeness]:
-    """Repeat step 2 until the backup is complete.
+    """Copy what has changed since the first, full copy, and repeat that until the backup is complete.
 
-    Begins again if a node was started or stopped, or lowered a recovery point, or if a partition moved. Returns
-    `Manifest.moment_ms`, and what the backups have. The last of `copies` is process 0."""
+    Repeats if a node was started or stopped, or lowered a recovery point, or if a partition moved. Returns
+    `Manifest.moment_ms`, and which partitions the backups have. The last of `copies` is the main process."""
     lost: list[str] = []
     for _ in range(ATTEMPTS_MAX):
         require_processes()
@@ -139,7 +143,8 @@ def _copy_changes(copies: Sequence[NodeBackup]) -> tuple[int, Completeness]:
     for copy in copies:
         copy.new_partitions()
     later = [copy.end() for copy in copies]
-    # A replica must have been in sync before its records were copied. A restore can only check that it was afterwards.
+    # Compare with the metadata from both before and after the copy: a replica is only complete if it was in sync all
+    # along. A restore has only the later metadata, so the earlier ones must be checked here.
     nodes = [copy.as_node(image) for copy, image in zip(copies, later, strict=True)][::-1]
     image = newest_metadata(nodes)
     completeness = compare(image, nodes)

@@ -30,7 +30,7 @@ def rewind_consumer_groups(logs: RestoredLogs) -> list[str]:
         for group_id, name, index, committed in offsets.store.of_topics(offsets.store.topics()):
             topic = logs.image.topic(name)
             if topic is None or committed.topic_id not in (ZERO_UUID, topic.topic_id):
-                continue  # the coordinator deletes it
+                continue  # the topic was deleted, so the group coordinator will delete this offset
             end_offset = logs.end_offset(topic.topic_id, index)
             if end_offset is not None and committed.offset > end_offset:
                 value = OffsetCommitValue(

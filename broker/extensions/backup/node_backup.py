@@ -74,7 +74,10 @@ class CopiedFile:
 
 
 class NodeBackup:
-    """The backup of one node. `returned` are the replicas that moved away and came back during step 2."""
+    """The backup of one node.
+
+    `returned` names the replicas that moved away and came back while the backup was made. Their copies may be
+    incomplete."""
 
     def __init__(self, data: str, target: str) -> None:
         self._properties = read_meta_properties(ReadOnlyFilesystem(), data)
@@ -98,9 +101,9 @@ class NodeBackup:
     # --- step 2, in this order ---------------------------------------------------------------------------------------
 
     def begin(self) -> MetadataImage:
-        """Begin step 2: copy the metadata and the high watermarks.
+        """Begin the final copy (step 2 in `copying.py`) with the metadata log and the high watermarks.
 
-        Returns the metadata, from before any record is copied."""
+        Returns the metadata as they are before this step copies any record."""
         self._seen = set(self.files)
         image = self.end()
         self._seen, self._identities, self.returned = set(), {}, []
@@ -123,7 +126,7 @@ class NodeBackup:
         self._journal(JOURNAL)
 
     def new_partitions(self) -> None:
-        """Copy the directories that were created or replaced since the others were copied."""
+        """Copy the partition directories that were created or replaced since `segments_and_checkpoints` ran."""
         same = set()
         for name, former in self._identities.items():
             present = self._identity(name)
@@ -184,7 +187,8 @@ class NodeBackup:
             if self._identity(name) == identity:
                 self._identities[name] = identity
             else:
-                # It was deleted or replaced. Some files may be missing, or be those of another topic.
+                # The directory was deleted or replaced during the copy. Discard its copy, which may lack files or mix
+                # two topics.
                 self._forget_directory(name)
 
     def _identity(self, directory: str) -> bytes | None:
@@ -215,7 +219,9 @@ class NodeBackup:
                 self._file(f"{directory}/{name}")
 
     def _log(self, name: str, *, first_offset: int) -> CopiedFile | None:
-        """Copy the batches that are new, and check them. `source` stays None if they end before the file does."""
+        """Verify and copy the batches of a segment that are not in the backup yet. None if the segment is gone.
+
+        The result's `source` is None if the segment ends with an incomplete or damaged batch."""
         path = f"{self.data}/{name}"
         self._disk.forget(path)  # compaction may have replaced the file
         source = self._identify(path)
@@ -248,7 +254,7 @@ class NodeBackup:
     # --- journal, metadata, other files --------------------------------------------------------------------------
 
     def _journal(self, directory: str) -> None:
-        """Copy what is committed. A journal is always copied as a whole, because its files are reused."""
+        """Copy the committed entries of a journal. It is always copied from its start, because its files are reused."""
         self._seen = {name for name in self._seen if not (name.startswith(f"{directory}/") and name.endswith(".wal"))}
         previous = ""
         for name, parts in read_committed(ReadOnlyFilesystem(), f"{self.data}/{directory}"):

@@ -46,9 +46,10 @@ class EndedTransactions:
 
 
 def end_transactions(logs: RestoredLogs, *, has_one_moment: bool) -> EndedTransactions:
-    """End the open transactions in the restored logs, by the table above.
+    """End the open transactions in the restored logs, by the table in the module's docstring.
 
-    `has_one_moment`: the partitions have all records and markers that the coordinators know of."""
+    `has_one_moment` is true if all logs were cut back to the same moment of the backup. The partitions then have all
+    records and markers that the coordinators know of."""
     epochs: dict[int, int] = {}
     open_ones: dict[PartitionLog, dict[int, ActiveProducer]] = defaultdict(dict)
     for log in logs.leading.values():
@@ -87,7 +88,10 @@ def end_transactions(logs: RestoredLogs, *, has_one_moment: bool) -> EndedTransa
 
 @dataclass(slots=True)
 class _History:
-    """What the coordinator knows of one producer id. It has all `decisions` that were made after `complete_from_ms`."""
+    """What the transaction coordinator's log says about one producer id.
+
+    `decisions` are its records that prepare a commit or an abort. The list is only complete after `complete_from_ms`,
+    because compaction may have removed earlier ones."""
 
     latest: Transaction | None = None
     decisions: list[Transaction] = field(default_factory=list)
@@ -104,12 +108,15 @@ class _History:
         )
 
     def decision(self, log: PartitionLog, marker_ms: int | None, *, has_one_moment: bool) -> Transaction | None:
-        """The decision about the transaction that follows the marker of this time. None if it is not certain."""
+        """The coordinator's decision to commit or abort the transaction that is open in `log`. None if not certain.
+
+        `marker_ms` is the time of the producer's last marker in `log`, if it has one."""
         if has_one_moment:
             # The partition has the markers of all earlier decisions.
             known = [self.latest] if self.latest is not None and self.latest.state.is_prepared else []
         elif marker_ms is None:
-            # Retention may have deleted the marker.
+            # Without a marker, the open transaction is only known to be the producer's first if neither log has lost
+            # records. Otherwise retention may have deleted the marker.
             known = self.decisions if self.complete_from_ms < 0 and log.log_start_offset == 0 else []
         else:
             known = self.decisions if self.complete_from_ms <= marker_ms else []
@@ -172,7 +179,9 @@ def _marker(producer: ActiveProducer, control_type: ControlType, now_ms: int) ->
 
 
 def _fenced(transaction: Transaction, epoch_in_partitions: int, now_ms: int) -> Transaction:
-    """Returns the transaction with an epoch that no producer has. If it is open, it is aborted after the start."""
+    """Returns the transaction with a higher epoch than any producer has, which fences its producer.
+
+    An ongoing transaction becomes PREPARE_ABORT, so that the coordinator aborts it when the node starts."""
     is_open = transaction.state is TransactionState.ONGOING
     return replace(
         transaction,

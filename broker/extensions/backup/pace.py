@@ -11,7 +11,7 @@ import os
 import time
 from collections.abc import Callable
 
-# Called with the number of bytes after each piece.
+# The progress callback of a backup. It gets the number of bytes that were just copied.
 OnCopied = Callable[[int], None]
 
 # How much longer a pause is than the work before it. With 9, the backup works a tenth of the time.

@@ -38,7 +38,8 @@ OF_COORDINATORS = (CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE)
 class Moment:
     """The moment of the backup that a restore goes back to.
 
-    `segment_ends`: where the segments in the backup end, by node id and directory. They are older than `time_ms`."""
+    `segment_ends` has the end offset of each partition's segments in the backup, by node id and directory name. Their
+    records are older than `time_ms`."""
 
     time_ms: int
     segment_ends: Mapping[tuple[int, str], int]
@@ -55,13 +56,13 @@ class Reconciled:
 
 
 def is_whole_cluster(image: MetadataImage, node_ids: set[int]) -> bool:
-    """Whether the cluster has no other brokers or controllers. The metadata does not name a single controller."""
+    """Whether `node_ids` are all nodes of the cluster. A cluster's only controller is not listed in the metadata."""
     replicas = {each for topic in image.topics_by_id.values() for one in topic.partitions for each in one.replicas}
     return {*image.brokers, *image.members, *replicas} <= node_ids
 
 
 def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImage, moment: Moment | None) -> Reconciled:
-    """Run the steps above on the restored data directories.
+    """Make the restored logs of all nodes consistent with each other, by the steps in the module's docstring.
 
     `directories` are by node id. The first is that of the controller, which has `image` in its log `metadata`.
 
@@ -86,12 +87,14 @@ def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImag
 
 
 def _go_back(logs: RestoredLogs, moment: Moment) -> list[str]:
-    """Do step 1: truncate the logs to `moment`. Returns the partitions that lost records."""
+    """Truncate each log at its first marker or coordinator record from `moment` on.
+
+    Returns the truncated partitions."""
     cut = []
     for key, log in logs.leading.items():
         kept_offset = min(moment.segment_ends.get((logs.leaders[key], str(log)), 0), log.log_end_offset)
         for header in headers(log, kept_offset):
-            # Clients choose the time of their own records.
+            # Only timestamps that the broker has set can be trusted, because clients choose those of their own records.
             has_brokers_time = header.is_control or log.topic in OF_COORDINATORS
             if has_brokers_time and header.max_timestamp >= moment.time_ms:
                 log.truncate_to(header.base_offset)

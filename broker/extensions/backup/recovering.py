@@ -83,7 +83,9 @@ class FoundPartition:
         self.end_offset = batch.next_offset
         self.records += batch.record_count
         self.leader_epoch = max(self.leader_epoch, batch.partition_leader_epoch)
-        if batch.producer_id < CHOSEN_PRODUCER_ID_MIN:  # the cluster must never count up to chosen ids
+        # Ignore the very high ids that set-up files choose for their producers. The cluster's counter must stay below
+        # them.
+        if batch.producer_id < CHOSEN_PRODUCER_ID_MIN:
             self.producer_id = max(self.producer_id, batch.producer_id)
 
 
@@ -198,7 +200,9 @@ def _topic_id(disk: Disk, directory: str) -> bytes | None:
 
 
 def _batches(disk: Disk, directory: str, on_read: Callable[[int], None]) -> Iterator[BatchHeader]:
-    """All intact batches. The next start repairs an incomplete end, and refuses a partition that is damaged."""
+    """Yields the headers of all intact batches in a partition's directory.
+
+    Damage is not reported here: the node's next start repairs an incomplete end, and refuses a damaged partition."""
     for name in sorted(os.listdir(directory)):
         if name.endswith(".log"):
             path = f"{directory}/{name}"
@@ -236,7 +240,8 @@ def _partition_counts(partitions: Sequence[FoundPartition]) -> dict[str, int]:
     for topic, indexes in found.items():
         internal = internal_topic(topic, BrokerConfig.from_properties({}), EMPTY_IMAGE)
         if internal is not None and len(indexes) < counts[topic]:
-            # The partition count decides where a group or transaction has its state.
+            # Some partitions of an internal topic are missing, so assume the default count. The count must be right,
+            # because it decides which partition has the state of a group or transaction.
             counts[topic] = max(counts[topic], internal.num_partitions)
     return counts
 
@@ -269,7 +274,8 @@ def _new_metadata(
 def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:
     """Write the new metadata log and `meta.properties`.
 
-    The metadata log gets its name last. Without it the node does not start, and the command can be repeated."""
+    The log is written under a temporary name and renamed last. After an interruption, the node does not start, and the
+    command can be repeated."""
     filesystem = OsFilesystem()
     incomplete = f"{data}/metadata.incomplete"
     for former in (

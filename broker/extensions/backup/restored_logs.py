@@ -28,8 +28,9 @@ R = TypeVar("R")
 class RestoredLogs:
     """The open logs of all restored nodes.
 
-    `leading` has the log of each partition that may be changed, and `leaders` its node. `offline` are the names of
-    partitions that cannot be opened. Then nothing may be changed, because the journals must stay."""
+    `leading` has the log of each partition's future leader, which is the only one to append to, and `leaders` has its
+    node id. `offline` names the partitions that cannot be opened. If there are any, nothing may be changed: `save`
+    would discard the journals, which those partitions still need."""
 
     def __init__(self, directories: Mapping[int, str], image: MetadataImage, now_ms: int) -> None:
         """`directories` are by node id. Raises StorageError."""

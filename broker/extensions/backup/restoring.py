@@ -46,7 +46,7 @@ from millstream.broker.platform.data_directory import DirectoryLock, create_priv
 from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed
 
-# Names that an empty directory may have: file systems create them in their root directory.
+# Entries that do not make a directory count as non-empty, because file systems create them in their root directory.
 IGNORED = {"lost+found"}
 INCOMPLETE_METADATA = f"{METADATA}.incomplete"
 
@@ -95,7 +95,9 @@ def check_backup(
 
 
 def _parts(backup: str) -> dict[str, Manifest]:
-    """The manifest of each process, by what follows the directory of the backup in its path. Process 0 comes first."""
+    """The manifest of each process in the backup, keyed by its path suffix, such as "/processes/1".
+
+    The main process comes first, with the key ""."""
     first = read_manifest(backup)
     parts = [f"/{PROCESSES_DIRECTORY}/{number}" for number in first.processes]
     others = {part: read_manifest(f"{backup}{part}") for part in parts}
@@ -147,7 +149,7 @@ def crc_of(path: str) -> int:
 
 
 def _where_damaged(backup: str, name: str) -> str:
-    """Names the damaged file. For a journal, also the position of the damage: other files are small."""
+    """The error message for a damaged file. Only for a journal, which can be large, does it give the position."""
     directory, _, file = name.rpartition("/")
     position = 0
     if directory in (JOURNAL, METADATA) and file.endswith(".wal"):
@@ -191,7 +193,8 @@ def restore_backup(
         has_peers = len(read_metadata(filesystem, metadata).brokers) > 1
         if as_new_cluster:
             checked.missing = separate(checked.manifest, data, metadata)
-        # BOOT_ID exists with flush=os and flush=interval. Then the partitions of one node have no common moment.
+        # A node with flush=os or flush=interval writes the file BOOT_ID. Its journal is then missing or incomplete, so
+        # its partitions were not captured at one moment, and must be reconciled.
         has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
         if has_peers or not has_journals:
             moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
@@ -230,7 +233,9 @@ def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: 
 
 
 def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) -> Reconciled:
-    """Call `reconcile` for the restored nodes, unless the cluster has other nodes, whose replicas would then differ."""
+    """Make the restored logs consistent with each other, if the backup has all nodes of the cluster.
+
+    Otherwise nothing is changed, because the replicas on the other nodes would then differ."""
     metadata = f"{data}/{INCOMPLETE_METADATA}"
     image = read_metadata(OsFilesystem(), metadata)
     directories = {manifest.node_id: f"{data}{part}" for part, manifest in parts.items()}
@@ -288,8 +293,8 @@ def with_replicas_on(nodes: list[int], cluster_id: str, image: MetadataImage) ->
 def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
     """Returns records that remove outgoing mirrors and pause incoming ones.
 
-    The former cluster may still run. Its mirrors must not send the records of this one, too, and the restored topics
-    must not lose what their source has deleted since."""
+    The original cluster may still run, so the restored one must not write to the same targets. Incoming mirrors are
+    paused so that restored topics keep the records that their source has deleted since the backup."""
     records: list[MetadataRecord] = []
     for name, mirror in image.mirrors.items():
         if mirror.settings.get("mirror.direction") == "out":
@@ -299,7 +304,7 @@ def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
             if copy.mirror != name:
                 continue
             states = {copy.state_of(index) for index in range(len(image.topics_by_id[copy.topic_id].partitions))}
-            # A topic that is being cut cannot be paused.
+            # A topic in LOG_TRUNCATION cannot be paused, so it is stopped with the state FAILED.
             state = MirrorState.FAILED if MirrorState.LOG_TRUNCATION in states else MirrorState.PAUSED
             end = SetTopicState(name, [copy.topic_id], state, "this cluster began with a backup")
             records += decide_mirror_change(image, BrokerConfig.from_properties({}), end, new_uuid)[0]

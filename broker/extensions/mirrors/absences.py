@@ -13,13 +13,15 @@ ABSENT_S_MIN = 5.0
 
 
 class Absences(Generic[T]):
-    """What the source has lacked, and since when."""
+    """Tracks since when items, such as ACLs or settings, have been missing in the answers of the source cluster."""
 
     def __init__(self) -> None:
         self._since_s: dict[T, float] = {}
 
     def gone(self, absent: Iterable[T], refresh_interval_ms: int) -> frozenset[T]:
-        """What has been missing for some time, in two answers at least. `absent` is what the last answer lacks."""
+        """The items that count as removed, because at least two answers have lacked them for some time.
+
+        `absent` has the items that the latest answer lacks."""
         now_s = time.monotonic()
         long_s = min(ABSENT_S_MIN, refresh_interval_ms / 2000)
         self._since_s = {each: self._since_s.get(each, now_s) for each in absent}

@@ -88,12 +88,12 @@ def acl_of(row: Row) -> Acl:
             Operation[_constant(row["operation"])],
             AclEffect[_constant(row["permission"])],
         )
-    except KeyError:  # it has a number without a name here
+    except KeyError:  # the resource type, pattern, operation or permission has a number that our enums lack
         raise ValueError("this release does not know it") from None
 
 
 def _for_target(acl: Acl, settings: MirrorSettings) -> Acl:
-    """The same permission for the copies of its topics."""
+    """The source's ACL as the target cluster needs it: a topic name gets the mirror's prefix."""
     if acl.resource is not Resource.TOPIC or not settings.mirror_topic_prefix:
         return acl
     if acl.pattern is PatternType.LITERAL and acl.name == EVERY_NAME:
@@ -102,7 +102,7 @@ def _for_target(acl: Acl, settings: MirrorSettings) -> Acl:
 
 
 def row_of(acl: Acl, settings: MirrorSettings) -> Row:
-    """What `rules` compare: the entry as the source would have it."""
+    """Convert an ACL of the target cluster to the row that `rules` matches, without the mirror's topic prefix."""
     return {
         "resource": word_of(acl.resource),
         "name": settings.source_name(acl.name) if acl.resource is Resource.TOPIC else acl.name,

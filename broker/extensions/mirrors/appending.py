@@ -34,16 +34,17 @@ from millstream.broker.partition import MirroredRecords, PartitionTable
 from millstream.protocol.errors import KafkaError
 from millstream.wal import StorageError
 
-# Appended records wait for a common sync: at most so long, so many bytes, and so many partitions. Each one ends with a
-# commit of the journal, for which other clients wait.
+# Appended records are synced together, as soon as one of these limits is reached. They are not synced more often,
+# because each sync ends with a commit of the journal, for which other clients wait.
 SYNC_INTERVAL_S = 0.2
 SYNC_BYTES_MAX = 16 * 1024 * 1024
 SYNC_PARTITIONS_MAX = 200
-# The part of the interval that the steps of a sync may take. Nothing is appended meanwhile.
+# How much of SYNC_INTERVAL_S may be spent on writing records to the disk in small steps. Nothing is appended meanwhile.
 STEPS_S_MAX = 0.15
-# After so many answers, other clients are served. Each partition has its own, also if there are no new records.
+# The appender yields to the event loop after this many deliveries. A fetch makes one delivery for each partition, even
+# without new records.
 DELIVERIES_MAX = 200
-# The pause between two pieces while a write of a client is under way.
+# How long the appender pauses between two appends while another client's write waits for a commit.
 CLIENTS_FIRST_S = 0.002
 # After a sync, the mirror leaves the disk to other clients for as long as the sync took, up to this limit.
 PAUSE_S_MAX = 0.1
@@ -53,7 +54,7 @@ class Follower(Protocol):
     """Decides what happens next to a copy. `Link` implements it."""
 
     def reads_from(self, position: Position) -> MirroredPartition | None:
-        """The copy that is fetched from there. None if it is not fetched any more, or from elsewhere."""
+        """The mirrored partition that is being fetched at `position`. None if that fetch was stopped or replaced."""
         ...
 
     def begins_after_gap(self, mirrored: MirroredPartition, fetched: Fetched) -> bool:
@@ -78,7 +79,8 @@ class Appender:
         self._loop = asyncio.get_running_loop()
         self._deliveries: deque[tuple[SourceReader, Delivery]] = deque()
         self._appending = Drainer(f"mirror-{name}-append", self._append_all, loop=self._loop)
-        # What is appended, but not synced yet, and the readers that must know when it is durable.
+        # The partitions with records that are appended but not synced, and the size of those records. `_stored` has the
+        # callbacks that notify the reader threads when the records are durable.
         self._unsynced: dict[MirroredPartition, None] = {}
         self._unsynced_bytes = 0
         self._stored: list[Callable[[], None]] = []
@@ -88,7 +90,7 @@ class Appender:
         self._is_stopped = False
 
     def deliver(self, reader: SourceReader, delivery: Delivery) -> None:
-        """Called by the threads."""
+        """Pass a reader's result to the event loop. Called on the reader's thread."""
         with suppress(RuntimeError):  # the event loop has ended
             self._loop.call_soon_threadsafe(self._delivered, reader, delivery)
 
@@ -150,7 +152,8 @@ class Appender:
     async def _serve_clients(self, appended_bytes: int) -> None:
         """Let the event loop serve other clients.
 
-        A write of a client needs several iterations of the event loop. Do not put a large piece into each."""
+        A client's write needs several event-loop iterations. Pause while one waits, so that the mirror does not add a
+        large append to each of them."""
         await asyncio.sleep(0)
         self._bytes_since_pause += appended_bytes
         if self._bytes_since_pause >= PIECE_BYTES_MAX // 2 and self._partitions.commit_waiter_count:
@@ -166,7 +169,7 @@ class Appender:
         return bool(self._stored) and (self._is_full or self._loop.time() >= self._sync_at_s)
 
     async def _sync(self) -> None:
-        """Sync what was appended, and let the journal have it."""
+        """Sync the segments with newly appended records, then write the journal entries for those appends."""
         mirrored_partitions, stored, has_time = list(self._unsynced), self._stored, not self._is_full
         self._unsynced, self._unsynced_bytes, self._stored = {}, 0, []
         steps_s = 0.0
@@ -186,7 +189,7 @@ class Appender:
         self._sync_at_s = self._loop.time() + SYNC_INTERVAL_S - steps_s
 
     async def _sync_in_steps(self, large: list[MirroredRecords]) -> float:
-        """Write large appends to the disk in small steps. Returns how much of the interval it took."""
+        """Write large appends to the disk in small steps. Returns the seconds that this took, at most STEPS_S_MAX."""
         began_s = self._loop.time()
         ranges = [found for records in large if (found := records.unsynced_range()) is not None]
         await in_worker(stepwise_sync.sync_in_steps, ranges, STEPS_S_MAX)

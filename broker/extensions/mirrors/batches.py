@@ -21,15 +21,16 @@ from millstream.protocol.records import (
     verify_crc,
 )
 
-# What the event loop appends at once. It then serves other clients.
+# The limits of a piece: the batches that the event loop appends at once before it serves other clients.
 PIECE_BYTES_MAX = 256 * 1024
 PIECE_BATCHES_MAX = 200
 
 
 class Pieces(NamedTuple):
-    """What is appended of one answer.
+    """The batches of one fetch response, divided into pieces that are appended one at a time.
 
-    `pieces` are whole batches, each with its first offset. `overlaps`: the first batch was cut."""
+    Each piece is its first offset and some whole batches. `overlaps` is true if the first batch began with records that
+    the copy already has, which were cut off."""
 
     pieces: list[tuple[int, memoryview]]
     next_offset: int
@@ -81,7 +82,7 @@ def _batches(records: memoryview) -> Iterator[tuple[int, int, int, int]]:
 
 
 def _rebuilt(batch: memoryview, first_offset: int) -> list[tuple[int, memoryview]]:
-    """The records from `first_offset` on as a batch of today. Empty if there are none."""
+    """Rebuild a batch in record format v2, with only the records from `first_offset` on. Empty if there are none."""
     if is_legacy(batch, 0):
         messages = read_message_set(batch, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
         records = [each for each in messages.records if each.offset >= first_offset]

@@ -1,4 +1,4 @@
-"""Lets a node read both sides of a mirror, so that it does not have to believe its own counters.
+"""Runs comparisons of a mirror's source and copies on a node, by reading the records of both clusters.
 
 `sync` and `promote` use the cheap part of `verify.py`. Settings and groups are compared while they are copied.
 """
@@ -27,7 +27,7 @@ from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 T = TypeVar("T")
 
-# How long one command appends late records. The client repeats it.
+# The time limit of one `copy-late` command. The client repeats the command if records are left.
 APPENDING_S_MAX = 60.0
 
 
@@ -56,7 +56,9 @@ class Checks:
     async def late_records(
         self, matches: Callable[[str], bool], timeout_s: float | None = None
     ) -> tuple[list[Skipped], list[Skipped]]:
-        """The partitions of promoted copies with late records, and what could not be checked."""
+        """Find late records: those that the source got after the promotion of their copy.
+
+        Returns one remark for each partition that has some, and the remarks about what could not be checked."""
         ends = promoted(self._services.metadata.image, self._mirror.name, matches)
 
         def find(source: Client, own: Client) -> tuple[list[Skipped], list[Skipped]]:
@@ -93,16 +95,19 @@ class Checks:
 
 
 async def sync_late_records(run: MirrorRun) -> None:
-    """Report late records, without appending them.
+    """Report records that the source got after the promotion of their copy, without appending them.
 
-    Topics that a mirror sends back are left out: all that it sends would be read each time."""
+    Topics that an outgoing mirror writes back to the source are skipped, because each check would read all those
+    records."""
     sent = sent_to(run.image, run.mirror.source_cluster_id)
     if ends := promoted(run.image, run.mirror.name, lambda name: run.settings.source_name(name) not in sent):
         run.skipped += await on_both(run, lambda *both: LateRecords(run.settings, ends, *both).find(is_quick=True))
 
 
 def promoted(image: MetadataImage, mirror: str, matches: Callable[[str], bool]) -> Mapping[TopicPartition, int]:
-    """Where the copies ended that are ordinary topics now. A partition that was added later ended at 0."""
+    """The offset at which copying ended, for each partition of the mirror's promoted topics.
+
+    A partition that was added after the promotion has 0."""
     return {
         (topic.name, index): max(0, mirrored.partition(index).end_offset)
         for mirrored in image.mirror_topics.values()

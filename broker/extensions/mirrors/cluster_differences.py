@@ -34,7 +34,7 @@ FOR_CLIENTS = re.compile(
     """,
     re.VERBOSE,
 )
-# What is reported if a login may not see one of these.
+# The kind under which the report lists broker settings, quotas, users or client metrics that could not be read.
 UNREAD = "cluster-wide settings"
 
 
@@ -89,7 +89,7 @@ def name_broker_differences(skip: Skip, source: Configs, target: Configs) -> Non
 
 
 def _allows_more(difference: Difference) -> bool:
-    """Whether it is a limit, and everything that the source allows is within that of the copy."""
+    """Whether the setting is a numeric limit that is looser in the target cluster than in the source."""
     setting, source, target = difference
     if setting == "num.partitions" or not (source and source.isdecimal() and target and target.isdecimal()):
         return False

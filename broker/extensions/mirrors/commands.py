@@ -58,7 +58,7 @@ from millstream.broker.metadata import TOPIC_PREFIXES_MIN_LEVEL, is_internal
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 
-# It is a part of a topic's name at the target of an outgoing mirror.
+# The longest name of a mirror. It is limited because an outgoing mirror puts its name into the name of a topic.
 NAME_LENGTH_MAX = 200
 
 

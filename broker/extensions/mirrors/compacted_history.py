@@ -21,10 +21,11 @@ from millstream.broker.client.comparing import Log
 from millstream.broker.client.consumer import fetch_batch
 from millstream.protocol.records import Record, read_batch_header
 
-# The last records before the end of the copy are compared: first those of so many offsets, and then of more.
+# How many offsets before the end of the copy are compared. The range grows from the minimum to the maximum until both
+# sides have a record in common.
 OFFSETS_MIN = 1_000
 OFFSETS_MAX = 10_000
-# So many newer records of the source are searched for keys that were replaced there.
+# How many of the source's records after the end of the copy are searched for newer values of a key.
 NEWER_MAX = 100_000
 
 

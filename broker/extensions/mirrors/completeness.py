@@ -17,9 +17,10 @@ from millstream.protocol.messages.list_offsets import LATEST
 
 
 class Missing(NamedTuple):
-    """Why copies are not complete. `has_new_partitions`: the source has some that were not added here yet.
+    """The result of checking whether the copies have all records of the source.
 
-    `ends` are those of the source."""
+    `refusals` has a sentence for each incomplete partition. `has_new_partitions` is true if the source has partitions
+    that were not added here yet. `ends` has the source's end offsets."""
 
     refusals: list[str]
     has_new_partitions: bool
@@ -60,7 +61,9 @@ async def still_growing(link: Link, topics: Sequence[TopicStatus], before: Missi
 
 
 def why_incomplete(name: str, topic: TopicStatus | None, mirrored: PartitionStatus | None, *, source_end: int) -> str:
-    """Why a partition is not equal to its source. Empty if it is. None: it does not exist here yet."""
+    """A sentence about why a partition is not equal to its source, or "" if it is equal.
+
+    `topic` and `mirrored` are None if the partition does not exist in this cluster yet."""
     if mirrored is None or topic is None:
         return f"{name}: {source_end} records are not copied yet" if source_end else ""
     if mirrored.state == MirrorState.FAILED.name:
@@ -72,7 +75,7 @@ def why_incomplete(name: str, topic: TopicStatus | None, mirrored: PartitionStat
 
 
 def known_losses(topics: Sequence[TopicStatus]) -> list[str]:
-    """What the copies lack for good, or may lack."""
+    """Sentences about records that the source deleted before they were copied, and about tombstones possibly missed."""
     found = []
     for topic in topics:
         for each in topic.partitions:
@@ -89,7 +92,7 @@ def without_source(mirror: str, error: KafkaError) -> KafkaError:
 
 
 def not_sent(topics: Sequence[TopicStatus], ends: Mapping[TopicPartition, int]) -> list[str]:
-    """What the target of an outgoing mirror lacks. `ends` has all partitions that it must get."""
+    """A sentence for each partition that an outgoing mirror has not copied up to its offset in `ends`."""
     sent = {(topic.name, each.partition): each for topic in topics for each in topic.partitions}
     found = []
     for one, end in sorted(ends.items()):

@@ -47,10 +47,11 @@ def _same(partition: TopicPartition, offset: int) -> int | None:
 
 @dataclass(slots=True)
 class GroupCopier:
-    """Copies the offsets of groups from one cluster to another, for these topics. Their copies can have a prefix.
+    """Copies the offsets of groups from one cluster to another.
 
-    `translate` gives the offset of a record at the target, or None if the partition is not copied yet. `was_cut` gets
-    the partition at the target."""
+    `topics` has the names at the source. `translate` maps an offset of the source to that of the same record at the
+    target, or to None if the partition is not copied yet. `was_cut` says whether the record before an offset of a
+    target partition was truncated."""
 
     settings: MirrorSettings
     skip: Callable[[str, str, str], None]
@@ -90,7 +91,8 @@ class GroupCopier:
         changes = {}
         for one, offset in self._forward(group, wanted, known, target).items():
             committed = offsets[one]
-            # The epoch belongs to the record before the offset.
+            # A committed leader epoch describes the record before the offset, so it is only valid for an unchanged
+            # offset.
             epoch = committed.leader_epoch if offset == committed.offset and self.translate is _same else -1
             changes[one] = CommittedOffset(offset, epoch, committed.metadata)
         if changes:
@@ -119,8 +121,10 @@ class GroupCopier:
     def _forward(
         self, group: str, offsets: Mapping[TopicPartition, int], known: Mapping[TopicPartition, int], target: Client
     ) -> dict[TopicPartition, int]:
-        """The offsets that move the group forward, but not beyond the end of what is copied. For partitions of the
-        target."""
+        """The offsets to commit at the target: those that move the group forward, capped at the end of the copy.
+
+        `offsets` has the group's offsets at the source, and `known` those at the target. Both are keyed by the target's
+        partitions."""
         if new := [one for one in offsets if one not in self._ends]:
             led = target.with_leader(new)
             ends = list_offsets(target, set(led).difference(target.unreachable(led)), LATEST)

@@ -1,7 +1,7 @@
 """Compares and copies the settings of groups, such as the dead letter queue of a share group.
 
-A group counts if it reads a copied topic, or has not read anything yet. Its own settings count, and those of the
-brokers that its protocol uses.
+A group is compared if it reads a copied topic, or has not read anything yet. The comparison covers the settings that
+were set on the group, and the broker defaults that apply to its type of group.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ PREFIXES = {"consumer": ("consumer.",), "share": ("share.", "errors."), "streams
 # The endings of settings that say how often a coordinator works. Different defaults are reported, not copied: each
 # broker has defaults that suit it, and Kafka refuses ours.
 _PACE = (".heartbeat.interval.ms", ".assignment.interval.ms")
-# The answers of releases in which groups have no settings.
+# The error codes of Kafka releases in which groups have no settings.
 _WITHOUT_SETTINGS = (ErrorCode.INVALID_REQUEST, ErrorCode.UNSUPPORTED_VERSION)
 _WITHOUT_MEMBERS = ("", "empty", "dead")
 
@@ -76,9 +76,9 @@ def _never(setting: str) -> bool:
 def settings_of_groups(
     settings: MirrorSettings, topics: Collection[str], skip: Skip, source: Client, target: Client
 ) -> Iterator[tuple[str, Configs, Configs]]:
-    """The groups that need attention, with their settings at the source and at the copy.
+    """Yields each group whose settings must be copied or reported, with its settings at the source and the target.
 
-    Different defaults of the pace are named through `skip`."""
+    Different defaults of heartbeat and assignment intervals are only reported, through `skip`."""
     if not _has_group_settings(source):
         return
     types = {each.group_id: each.group_type.lower() for each in list_groups(source)}
@@ -166,5 +166,6 @@ def _may_read(source: Client, group: str, group_type: str, topics: Collection[st
     try:
         read = share_offsets(source, group) if group_type == SHARE_PROTOCOL else committed_offsets(source, group)
     except KafkaError:
-        return False  # copying its offsets fails, too, and names the group
+        # Skip the group without a report: copying its offsets fails too, and reports it.
+        return False
     return not read or any(topic in topics for topic, _ in read)

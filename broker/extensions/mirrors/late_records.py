@@ -39,7 +39,7 @@ from millstream.protocol.records import BatchHeader, Record
 
 PROGRESS_TOPIC = "__mirror_late_records"
 PROGRESS = (PROGRESS_TOPIC, 0)
-# A quick check reads so many answers of each partition.
+# How many fetches a quick check for late records makes for each partition.
 QUICK_FETCHES = 2
 _TABLE = re.compile(re.escape(TABLE_TOPIC).replace(r"\{\}", ".+"))
 
@@ -66,7 +66,7 @@ class LateRecords:
         self, settings: MirrorSettings, ends: Mapping[TopicPartition, int], source: Client, own: Client
     ) -> None:
         self._settings, self._ends, self._source, self._own = settings, ends, source, own
-        # What could not be checked.
+        # Remarks about the topics and partitions that could not be checked for late records.
         self.doubts: list[Skipped] = []
 
     def find(self, *, is_quick: bool) -> list[Skipped]:
@@ -99,7 +99,7 @@ class LateRecords:
         until_s = time.monotonic() + seconds_max
         existing = partition_counts(self._own, [PROGRESS_TOPIC]).get(PROGRESS_TOPIC)
         prepare_topic(self._own, PROGRESS_TOPIC, 1, existing, {"cleanup.policy": "compact"})
-        # Another run is fenced before the progress is read.
+        # Create the producer first: it fences any other run of this command before the saved progress is read.
         producer = TransactionalProducer(self._own, f"millstream-mirror-late-{name}")
         count, refusals = 0, []
         for tail in self._tails():
@@ -154,7 +154,8 @@ class LateRecords:
             elif stable[one] < ends[one]:
                 self._doubt(log, "a transaction is open at the source. If it commits, the copy lacks its records")
             if ends[one] <= promoted_end:
-                continue  # each end of a transaction takes an offset
+                # Nothing is late: even the commit of an earlier transaction would have added a marker at the source.
+                continue
             if promoted_end and not self._own.with_leader([target]):
                 self._doubt(log, "the copy has no leader")
                 continue
@@ -166,7 +167,7 @@ class LateRecords:
                 yield Tail(log, target, max(start, firsts[one]), stable[one], promoted_end, aborted)
 
     def _read(self, tail: Tail) -> Iterator[tuple[list[Record], int]]:
-        """The late records of each answer, and the offset after it."""
+        """Yields the late records of each fetch from the source, with the offset at which the next fetch begins."""
         own_producers, partition = self._own_producers, tail.source.partition
 
         def is_wanted(header: BatchHeader) -> bool:
@@ -181,7 +182,9 @@ class LateRecords:
 
     @cached_property
     def _own_producers(self) -> frozenset[int]:
-        """The producer ids with which mirrors of this cluster write at the source, as their tables show."""
+        """The producer ids with which this cluster's outgoing mirrors write to the source.
+
+        They are found in the topics at the source in which those mirrors keep their offset mappings."""
         ids = {uuid_text(topic_id) for topic_id in self._topic_ids.values()}
         names = [topic.name or "" for topic in self._source.retry(lambda: self._source.metadata(None)).topics]
         tables = self._source.with_leader((name, 0) for name in names if _TABLE.fullmatch(name))
@@ -207,7 +210,7 @@ class LateRecords:
     def _aborted(self, target: TopicPartition) -> dict[int, int]:
         """The first offset of each transaction that the promotion has aborted, by producer id.
 
-        The markers of the promotion begin at the end of what was copied."""
+        The promotion wrote its abort markers right after the last copied record, so a fetch from there lists them."""
         end = self._ends.get(target, 0)
 
         def read() -> PartitionData:

@@ -56,13 +56,13 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# After a change of the leader at the source, it is asked again at once, and then after growing pauses.
+# The first pause before the source is asked again after its partition leader has changed. Later pauses grow.
 FIRST_RETRY_S = 0.05
-# The shortest time in which a source can be restored from a backup. So the last batches are not compared after each
-# short interruption.
+# The shortest time in which a source could be restored from a backup. Only after a longer interruption is the last
+# copied batch compared with the source.
 RESTORE_S_MIN = 1.0
 READ_STATES = (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION)
-# Another broker leads the partition at the source, or will soon.
+# Errors that mean that another broker leads the partition at the source, or will soon.
 MOVED = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.FENCED_LEADER_EPOCH,
@@ -76,7 +76,7 @@ MOVED = (
 
 
 def require_same_cluster(mirror: Mirror, metadata: SourceMetadata) -> None:
-    """Raises ClientError if the address leads to another cluster than at the beginning."""
+    """Raises ClientError if the source's address now leads to another cluster than when the mirror was created."""
     known = mirror.source_cluster_id
     if known and metadata.cluster_id != known:
         raise ClientError(
@@ -88,7 +88,8 @@ def require_same_cluster(mirror: Mirror, metadata: SourceMetadata) -> None:
 class Link:
     """Runs the copies of one mirror on this node.
 
-    `lead` and `drop` say which partitions this node leads. `tend` starts what these need."""
+    The caller announces with `lead` and `drop` which partitions this node leads. `tend` starts or stops fetching them
+    after a change of state."""
 
     def __init__(
         self,
@@ -113,7 +114,8 @@ class Link:
         self._pace = Pace(float(self.settings.mirror_replication_throttled_rate))
         self._appender = Appender(self.name, partitions, self)
         self._attention = Attention(self.name, self._examine)
-        # Copies that wait until somebody knows who leads them at the source.
+        # Mirrored partitions that have no reader thread yet, because their leader at the source must be looked up
+        # first.
         self._unassigned: dict[MirroredPartition, None] = {}
         self._assigning = Drainer(f"mirror-{self.name}-assign", self._assign_all, loop=self._loop)
         self._logged_problem = ""
@@ -142,7 +144,7 @@ class Link:
         self._attention.need(mirrored_partitions)
 
     def set_share(self, share: float) -> None:
-        """The part of the mirror's rate that this node may use."""
+        """Limit this node to the fraction `share` of the mirror's throttled rate."""
         self._pace.bytes_per_s = max(1.0, self.settings.mirror_replication_throttled_rate * share)
 
     async def stop(self) -> None:
@@ -220,7 +222,7 @@ class Link:
         )
 
     def _read(self, mirrored: MirroredPartition, metadata: SourceMetadata) -> None:
-        """Let the thread of its leader fetch this partition."""
+        """Assign a partition to the thread that fetches from its leader at the source."""
         partition, topic = mirrored.partition, self._states.topic_of(mirrored)
         if topic is None:
             return
@@ -234,7 +236,7 @@ class Link:
         if is_identified and source_id != topic.source_topic_id:
             self._begin(mirrored, self._states.fail_topic(topic, CREATED_AGAIN))
             return
-        # Releases before Kafka 2.1 do not say their epoch, but their batches have it.
+        # Before Kafka 2.1, metadata have no leader epoch. The epoch of the last copied batch is used then.
         source_epoch = max(leader.leader_epoch, mirrored.mirrored_epoch)
         if source_epoch + EPOCH_MARGIN > mirrored.leader_epoch:
             self._begin(mirrored, self._states.stay_above(mirrored, source_epoch))
@@ -244,7 +246,7 @@ class Link:
         must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
         is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == mirrored.refused_epoch
         position = Position(
-            # The name at the source. That of the copy can have a prefix.
+            # Fetch by the topic's name at the source, which lacks the prefix that the copy's name can have.
             topic=metadata.topics[partition.topic].name or "",
             topic_id=source_id,
             partition=partition.index,
@@ -285,12 +287,13 @@ class Link:
         return self._readers[broker_id]
 
     def _back_off(self, mirrored: MirroredPartition, problem: str, *, soon: bool = False) -> None:
-        """Try again later: for ever, but after growing pauses."""
+        """Stop fetching a partition after a problem, and schedule a retry. Retries never end, but their pauses grow."""
         self._stop_reading(mirrored)
         mirrored.failures += 1
         if problem not in (mirrored.problem, self._logged_problem):
             logger.info("mirror %s, %s: %s", self.name, mirrored, problem)
-            self._logged_problem = problem  # thousands of partitions may have the same
+            # Log a problem only once, because thousands of partitions may have the same problem.
+            self._logged_problem = problem
         mirrored.problem = problem
         first_s = FIRST_RETRY_S if soon else self.settings.fetch_backoff_ms / 1000
         longest_s = self.settings.mirror_failed_retry_max_backoff_ms / 1000
@@ -343,7 +346,7 @@ class Link:
             self._begin(mirrored, self._compare_records(mirrored, delivery, reader))
 
     async def _compare_records(self, mirrored: MirroredPartition, differs: Differs, reader: SourceReader) -> None:
-        """Go on if the source only has other batches, with the same records."""
+        """Compare the records of two last batches whose checksums differ. Resume if they match, else fail the topic."""
         agree = await in_worker(batches_agree, mirrored.last_batch(), differs.records, mirrored.end_offset)
         # Compaction on either side can have removed the records that both had.
         if not (agree or (agree is None and (mirrored.is_empty or mirrored.partition.log.config.compact))):
@@ -382,7 +385,9 @@ class Link:
     # --- work for one partition -------------------------------------------------------------------------------------
 
     def _begin(self, mirrored: MirroredPartition, work: Coroutine[Any, Any, None]) -> None:
-        """One piece of work runs for a partition at a time. When it ends, the copy is examined again."""
+        """Start `work` as the partition's task, or drop it if the partition already has one.
+
+        When the task ends, the partition is examined again."""
         if mirrored.task is not None:
             work.close()
             return

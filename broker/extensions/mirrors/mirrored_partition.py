@@ -40,9 +40,9 @@ COMMIT_TIMEOUT_MS = 30_000
 
 @dataclass(slots=True)
 class Progress:
-    """What the status shows. Times are those of the monotonic clock."""
+    """How far a mirrored partition has got, for the mirror's status. Times are those of the monotonic clock."""
 
-    # The end of the source when it last answered. -1 before.
+    # The source's high watermark in its last fetch response. -1 until the first response.
     source_end: int = -1
     # When the source last answered.
     answered_s: float | None = None
@@ -64,21 +64,23 @@ class MirroredPartition:
         self.reader: SourceReader | None = None
         self.problem = ""
         self.failures = 0
-        # The last leader epoch that the source has refused, although its metadata have it.
+        # The last leader epoch that the source refused in a request although its own metadata had named it.
         self.refused_epoch: int | None = None
         self.retry_at_s = 0.0
-        # False while its state does not ask for records, such as during a pause.
+        # Whether the partition's mirror state calls for fetching. False during a pause, for example.
         self.is_wanted = True
-        # The copy is becoming an ordinary partition. `failures` and `retry_at_s` are now about that, not the source.
+        # Whether the copy is being turned into an ordinary partition. If so, `failures` and `retry_at_s` track the
+        # attempts to do that, and no longer the fetches from the source.
         self.is_stopping = False
         # The work that runs for this partition, such as a report to the controller. One at a time.
         self.task: asyncio.Task[None] | None = None
-        # What the controller does not know yet: the kind of event, its first offset and its end.
+        # Events that are not reported to the controller yet, each as (kind, first offset, end offset).
         self.events: list[tuple[MirrorEventKind, int, int]] = []
         # Whether the source has confirmed that both histories are equal up to this position.
         self.has_compared = False
         self.records = MirroredRecords(partition, partitions)
-        # The end of the source in an earlier answer, and when that came. None when the copy has reached this end.
+        # The source's high watermark in an earlier response, and the time of that response. When the copy reaches the
+        # offset, it counts as complete as of that time, and this becomes None.
         self._awaited: tuple[int, float] | None = None
 
     def __repr__(self) -> str:
@@ -98,8 +100,8 @@ class MirroredPartition:
     def is_aligned(self) -> bool:
         """Whether this copy and all its in-sync replicas have the source's history.
 
-        A replica that has not fetched yet can still have what was cut off here. If it led now, that would be a new
-        difference."""
+        An in-sync replica that has not fetched yet may still have records that this leader has truncated. If it became
+        the leader now, the copy would differ from the source again."""
         role = self.partition.leading
         return self.has_compared and role is not None and role.all_in_sync_have_fetched
 
@@ -142,7 +144,7 @@ class MirroredPartition:
         self.progress.bytes_copied += len(records)
 
     def journal(self) -> None:
-        """Let the journal have what was appended, at the end of this event-loop iteration."""
+        """Write the journal entries for the appended batches, at the end of this event-loop iteration."""
         self.records.journal()
 
     def _write_out(self) -> None:
@@ -175,15 +177,15 @@ class MirroredPartition:
         return time.time() - log.active.disk.modified_ms(log.active.log_path) / 1000 if log.log_end_offset else 0.0
 
     def was_away(self, seconds: float) -> bool:
-        """Whether the source has not answered for so long, or not since this node started."""
+        """Whether the source has not answered for more than `seconds`, or never since this node started."""
         answered_s = self.progress.answered_s
         return answered_s is None or time.monotonic() - answered_s > seconds
 
     def may_miss_tombstones(self, fetched: Fetched) -> bool:
-        """Whether the source may have removed tombstones before this answer. Then keys that were deleted there live on
-        here. It keeps each tombstone of a compacted topic for `delete.retention.ms`.
+        """Whether the copy was behind for so long that the source may have removed tombstones before they were copied.
 
-        Only the first answer counts: the next ones belong to the same absence until the copy has caught up."""
+        The source keeps a tombstone for `delete.retention.ms`. If one is missed, its key lives on in the copy. Only the
+        first response after an interruption is checked, so that the interruption is reported once."""
         config = self.partition.log.config
         is_behind = self._awaited is None and 0 < self.end_offset < fetched.high_watermark
         return config.compact and is_behind and self._away_s > config.delete_retention_ms / 1000
@@ -245,10 +247,11 @@ class MirroredPartition:
             raise KafkaError(code, "the in-sync replicas do not have all records")
 
     async def end_transactions(self, now_ms: int) -> None:
-        """Abort what the source left open, and forget its producers. Both are records, so all replicas do the same.
+        """Abort the transactions that the source left open, and append a control record that clears its producers.
 
-        Without the first, consumers with read_committed would wait for ever. Without the second, a producer of this
-        cluster could have the id of one of the source."""
+        Without the aborts, consumers with read_committed would wait for ever. Without the control record, a producer of
+        this cluster could be mistaken for one of the source with the same id. Both are records, so all replicas do the
+        same."""
         log = self.partition.log
         for producer in list(log.producers()):
             if producer.current_transaction_first_offset >= 0:

@@ -34,7 +34,7 @@ CHANGE_TIMEOUT_MS = 30_000
 
 
 class Mirrors:
-    """Created when the metadata have the first mirror, or when somebody creates one."""
+    """Runs the mirrors on this node. Created when the first mirror appears in the metadata or is being created."""
 
     def __init__(
         self, services: Services, channel: ControllerChannel, wait_applied: Callable[[int], Awaitable[None]]
@@ -72,7 +72,7 @@ class Mirrors:
         return self.links[name]
 
     async def change(self, change: Change) -> Refusals:
-        """Let the controller decide. Returns what it refused, when the metadata of this node have the rest.
+        """Send a change to the controller, and wait until this node's metadata have it. Returns the refused topics.
 
         Raises KafkaError."""
         request = MirrorChangeRequest(change=msgspec.msgpack.encode(change))

@@ -63,12 +63,12 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 NAMED_MAX = 5
 # How long `failover` waits to learn where the copies end. A partition without a leader does not report it.
 ENDS_WAIT_S_MAX = 5.0
-# `promote` assumes that the producers have stopped when the source has got no record for so long, or longer if they
-# were slow.
+# `promote` assumes that the producers have stopped when the source has got no record for this long. It waits longer if
+# the last records show a slow producer.
 QUIET_S = 1.0
 # How long the status waits to learn whether the source has got records after the promotion.
 BRIEFLY_S = 3.0
-# After `promote`: did the source get more records in the meantime?
+# The actions for promoted topics. They find or append late records, which the source got after the promotion.
 COMPARE, COMPARE_BRIEFLY, COPY_LATE = "compare", "compare-briefly", "copy-late"
 SENT_BACK = "A mirror sends the records of this cluster to the source, which will then have the late ones twice."
 _TARGETS = {
@@ -118,12 +118,13 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
         try:
             not_copied = await _copy_new_topics(mirrors, command.name, matches, dry_run=command.dry_run)
         except KafkaError as error:
-            failure = error  # it does not matter if all copies are promoted already
+            failure = error  # raised below, unless all copies are promoted already
     status = await describe_one(mirrors, command.name)
     stopped = [topic for topic in status.topics if matches(topic.name) and topic.state == MirrorState.STOPPED.name]
     topics = [topic for topic in status.topics if matches(topic.name) and topic.state != MirrorState.STOPPED.name]
     if not topics and stopped and _TARGETS[command.action] is MirrorState.STOPPING:
-        # The client repeats the command if the node fails before it has answered.
+        # Succeed although the topics are already promoted, because the client repeats the command if a node fails
+        # before it has answered.
         return Outcome(topics=[topic.name for topic in stopped], messages=not_copied)
     if failure is not None:
         raise failure
@@ -147,7 +148,9 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
 async def _prepare_promotion(
     mirrors: Mirrors, command: ChangeTopics, topics: Sequence[TopicStatus], outcome: Outcome
 ) -> None:
-    """Copy what is left besides records. `outcome` gets refusals if the copies are not complete."""
+    """Check that the copies are complete, and copy groups, settings and schemas once more before a promotion.
+
+    Reasons against the promotion go to `outcome.refusals`."""
     missing = await find_missing(mirrors.link(command.name), topics)
     outcome.refusals, quiet_since_s = missing.refusals, time.monotonic()
     if outcome.refusals:
@@ -170,8 +173,8 @@ async def _prepare_promotion(
         return
     skipped = await _copy_the_rest(mirrors, command.name)
     outcome.messages += map(_sentence, skipped)
-    # What a promotion requires, each with the command that goes on without it. Without offsets, groups would skip or
-    # repeat records. Without schemas, they could not read them.
+    # A promotion is refused if group offsets or schemas could not be copied: groups would skip or repeat records, or
+    # could not read them. For each of the two, this has the command that proceeds anyway.
     without = {
         GROUP_OFFSETS: f"failover {command.name}",
         # Not `failover`, which does not copy the last offsets of groups.
@@ -188,7 +191,9 @@ async def _prepare_promotion(
 
 
 async def _expect_slow_producers(mirrors: Mirrors, name: str, missing: Missing, outcome: Outcome) -> float:
-    """Until when the source must stay quiet, by the monotonic clock. `outcome` gets the topics that are too slow."""
+    """The monotonic time until which the source must get no records before its producers count as stopped.
+
+    Topics whose producers write too rarely to wait for get a warning in `outcome.messages`."""
     settings, began_s = mirrors.link(name).settings, time.monotonic()
     partitions = [(settings.source_name(topic), index) for topic, index in missing.ends]
     try:
@@ -208,7 +213,9 @@ async def _expect_slow_producers(mirrors: Mirrors, name: str, missing: Missing, 
 
 
 async def _spot_check(mirrors: Mirrors, name: str, topics: Sequence[TopicStatus], outcome: Outcome) -> list[str]:
-    """The differences in some records of both sides. `outcome` gets what could not be compared."""
+    """Compare a few records of source and copies, and return the differences as sentences.
+
+    Anything that could not be compared is added to `outcome.messages`."""
     try:
         report = await _checks(mirrors, name).spot_check([topic.name for topic in topics])
     except KafkaError as error:
@@ -285,7 +292,7 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         outcome.messages = await _copy_new_topics(mirrors, command.name, lambda name: True)
         status = await describe_one(mirrors, command.name)
         following = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
-        # No refusals: as long as producers write to the source, some records are always missing.
+        # Missing records are only messages, not refusals: while producers write to the source, some are always missing.
         missing = (await find_missing(mirrors.link(command.name), following)).refusals if following else []
         outcome.messages += missing[:NAMED_MAX]
         if len(missing) > NAMED_MAX:
@@ -343,7 +350,9 @@ async def _copy_the_rest(mirrors: Mirrors, name: str) -> list[Skipped]:
 
 
 async def release_registry(mirrors: Mirrors, mirror: Mirror, *, deleted: str = "") -> list[str]:
-    """Let the registry with the copied schemas accept new ones. Returns what a person must do if that fails now."""
+    """Take the registry that received the mirror's schemas out of IMPORT mode, so that it accepts new schemas.
+
+    If that fails, returns a message that says how to do it manually."""
     try:
         await accept_schemas(mirrors.services, parse_settings(mirror.settings), deleted=deleted)
     except FAILURES as error:

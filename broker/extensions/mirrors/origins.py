@@ -26,11 +26,15 @@ FROM_HERE = "it is a copy of a topic of this cluster"
 async def find_own(
     image: MetadataImage, source_cluster_id: str, topics: Mapping[str, MetadataResponseTopic], ask: Ask
 ) -> frozenset[str]:
-    """Which of these topics came from here. All names are those of the copies. `ask` sends questions to the source."""
+    """The source's topics in `topics` that are themselves copies of topics of this cluster.
+
+    The keys of `topics` and the result are local names, with the mirror's prefix. `ask` runs a request against the
+    source."""
     if not topics:
         return frozenset()
     source_names, sent = None, sent_to(image, source_cluster_id)
-    # If the source does not list its mirrored topics, topic ids alone decide. That excludes some other topics, too.
+    # If the source cannot list its mirrored topics, topic ids alone decide. A topic can then be wrongly taken for a
+    # copy from here, and is not mirrored.
     with suppress(ClientError, KafkaError):
         source_names = await ask(mirrored_topics)
     found = set()
@@ -45,7 +49,7 @@ async def find_own(
 
 
 def sent_to(image: MetadataImage, cluster_id: str) -> set[str]:
-    """The topics that mirrors of this cluster write at the other one."""
+    """The names of the topics that this cluster's outgoing mirrors write in the cluster `cluster_id`."""
     found: set[str] = set()
     for mirror in image.mirrors.values():
         if mirror.settings.get("mirror.direction") != "out" or mirror.source_cluster_id != cluster_id:

@@ -49,7 +49,8 @@ logger = logging.getLogger(__name__)
 
 FIRST_RETRY_S = 0.5
 STOP_TIMEOUT_S = 5.0
-# A round waits for new records at most so long, so a partition without any does not count as behind.
+# A partition that was complete less than this long ago does not count as behind, because a fetch may wait that long for
+# new records.
 PROMPT_S = 2.0
 
 
@@ -68,7 +69,8 @@ class Outgoing:
         self._groups = GroupRefresher(mirror.name, settings, services)
         self._lasting = Lasting()
         self._session: OutgoingSession | None = None
-        # The partitions of the last connection that had some.
+        # The progress of the partitions in the last session that had any. The status shows it until a new session
+        # begins.
         self._former: dict[TopicPartition, SentPartition] = {}
         self._clients: list[Client] = []
         self._is_stopped = threading.Event()
@@ -91,7 +93,8 @@ class Outgoing:
         stalled_s = self._settings.stalled_s(problem)
         found = {one: self._partition_status(one, sent, problem) for one, sent in partitions.items()}
         is_stuck = bool(problem) or time.monotonic() - self._lasting.round_ended_s > stalled_s
-        with suppress(KafkaError):  # matching the names takes too long. The thread reports that
+        # The mirror's topic pattern can take too long to match. The mirror's thread reports that, so ignore it here.
+        with suppress(KafkaError):
             for topic in sent_topics(self._settings, self._services.metadata.image):
                 for one in [(topic.name, each.partition) for each in topic.partitions]:
                     if one not in found and (is_stuck or one in self._left_out):
@@ -109,7 +112,9 @@ class Outgoing:
         )
 
     def _lasting_error(self) -> str:
-        """An error after which the thread has been retrying for some seconds. It gives up only after the timeout."""
+        """The text of an error that a client has been retrying for some seconds, or "".
+
+        The status shows it early, because the client only raises it after its timeout."""
         for client in self._clients:
             if (failure := client.retrying) and time.monotonic() - failure.at_s > STALLED_AFTER_ERROR_S:
                 return self._problem_text(failure.why)
@@ -217,7 +222,7 @@ async def sync_now(
         own, target = own_client(services, CLIENT_ID), Client(settings.bootstrap)
         try:
             table = read_current_table(target, name, image)
-            # Not the last stable offsets: acknowledged records can wait behind an open transaction.
+            # Use the high watermarks, because acknowledged records behind an open transaction must be copied, too.
             ends = list_offsets(own, partitions, LATEST)
             send_schemas(name, settings, image, own, skip)
             copy_topic_settings(

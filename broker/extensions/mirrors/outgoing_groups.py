@@ -1,7 +1,7 @@
 """The groups of an outgoing mirror: copies their settings, and their offsets after translating them.
 
-This has a thread of its own. So records do not wait for the coordinator of a group, and groups do not wait for that of
-the transactions.
+This runs on a thread of its own. So copying records does not wait for a group coordinator, and copying groups does not
+wait for a transaction coordinator.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicParti
 
 logger = logging.getLogger(__name__)
 
-# How many records between two entries of the table are compared to translate one offset.
+# To translate an offset that the offset table does not cover, at most this many records of both clusters are compared.
 COMPARED_MAX = 200_000
-# How much later than after two refresh intervals the table may be offered, before it is read from the target.
+# The group thread waits two refresh intervals plus this time for the record thread to pass it the offset table. After
+# that, it reads the table from the target.
 OFFER_S_MAX = 2.0
 
 
@@ -53,7 +54,7 @@ class GroupRefresher:
         self.thread.start()
 
     def offer(self, table: Mapping[TopicPartition, PartitionOffsets]) -> None:
-        """Refresh soon, with this table. Nobody may change it."""
+        """Wake the thread to copy the groups, translating offsets with `table`. Do not change `table` afterwards."""
         with self._changed:
             self._offered = table
             self._changed.notify()
@@ -94,7 +95,9 @@ class GroupRefresher:
 
 
 class Translator:
-    """Finds the offset at the target from which a group goes on. It is never too high, so no record is missed."""
+    """Translates a group's offset in this cluster to the target.
+
+    The result is never too high, so no record is missed."""
 
     def __init__(
         self,
@@ -134,8 +137,9 @@ class Translator:
 
 
 def _follow(here: Log, start: int, offset: int, there: Log, translated: int, end: int) -> tuple[int, bool]:
-    """Read both sides in step, from `start` and `translated` on. Returns how far they are equal at the target, and
-    whether that is up to `offset` here."""
+    """Translate `offset` by comparing the records of both logs, from `start` here and from `translated` there.
+
+    Returns the target's offset after the last matching record, and whether all records before `offset` matched."""
     copies, produced = islice(there.records(translated, end), COMPARED_MAX), ProducedCopies(there)
     for record, copy in zip_longest(here.records(start, offset), copies):
         if record is None:

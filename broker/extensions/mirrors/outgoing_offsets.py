@@ -35,7 +35,7 @@ from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record
 
 RUNS_MAX = 2000
-# How many entries a partition gets in one transaction. More have gaps between them.
+# About how many table entries one transaction writes for a partition. If there are more runs, some get no entry.
 RUNS_AT_ONCE_MAX = 100
 
 
@@ -54,7 +54,7 @@ class Value(msgspec.Struct, omit_defaults=True, frozen=True):
     checksum: int = -1
 
 
-# A record of the table: key and value. None deletes it.
+# A record of the offset table, as key and value. A value of None is a tombstone.
 Entry = tuple[bytes, bytes | None]
 
 
@@ -108,7 +108,9 @@ class PartitionOffsets:
         return self._runs
 
     def around(self, offset: int) -> tuple[Run, Run] | None:
-        """The entries before and after an offset that no entry covers. Records between them can be without one."""
+        """The two neighbouring entries if `offset` lies in the gap between them, otherwise None.
+
+        A gap can contain copied records, because the table does not keep an entry for every run."""
         index = bisect_right(self._runs, offset, key=lambda run: run.source)
         if 0 < index < len(self._runs) and offset > self._runs[index - 1].source + self._runs[index - 1].records:
             return self._runs[index - 1], self._runs[index]

@@ -29,11 +29,11 @@ from millstream.protocol.records import (
     verify_crc,
 )
 
-# A batch from this size on is not worth decoding.
+# A batch of at least this size is sent on as it is. Smaller ones are decoded and joined.
 WHOLE_BYTES_MIN = 16 * 1024
 # Joined batches stay below the usual limit of message.max.bytes, also if they do not compress.
 JOINED_BYTES_MAX = 512 * 1024
-# The limit as long as that of the target is not known.
+# The batch size limit that applies until the target's `max.message.bytes` is known.
 BATCH_BYTES_MAX = 2**31 - 1
 # The most that a record, or one of its headers, needs besides its content.
 RECORD_OVERHEAD_BYTES = 32
@@ -50,11 +50,12 @@ class Run(NamedTuple):
 
 @dataclass(slots=True)
 class OutgoingBatch:
-    """One batch for the target. `sources` has the offset and number of records that follow each other in the source.
+    """One batch that an outgoing mirror writes to the target.
 
-    Either `block` has the records as they were stored, or `records` has them decoded. Until these are encoded,
-    `size_bytes` is the most that they need. `leader_epoch` and `checksum` are those of the batch that has the last
-    record here. They show later whether the log still has it."""
+    `sources` says where its records come from, as (first offset, count) ranges of the local log. The records are either
+    in `block`, still encoded, or in `records`, decoded. Until `encode` is called, `size_bytes` is an upper bound.
+    `leader_epoch` and `checksum` identify the local batch with the last record, so that a later check can tell whether
+    the log still has it."""
 
     compression: Compression
     header: BatchHeader | None = None
@@ -100,7 +101,7 @@ class OutgoingBatch:
         return data, len(self.records)
 
     def runs(self, target: int) -> Iterator[Run]:
-        """Where its records are, if the first one has the offset `target`."""
+        """Yields the mapping of source to target offsets, given that the batch was written at offset `target`."""
         for source, count in self.sources:
             yield Run(source, target, count)
             target += count
@@ -158,12 +159,13 @@ def batches_of(records: list[Record], batch_bytes_max: int) -> list[OutgoingBatc
 
 def _add(batches: list[OutgoingBatch], batch: Buffer, header: BatchHeader, start: int, bytes_max: int) -> None:
     is_complete = header.record_count == header.last_offset_delta + 1 and header.base_offset >= start
-    # With the time of the log, or a delete horizon, the timestamps are not those that the records have.
+    # With LogAppendTime or a delete horizon, the header changes the records' timestamps, so the batch must be decoded.
     has_timestamps = not header.is_log_append_time and not header.has_delete_horizon
     may_stay = is_complete and has_timestamps and header.size_bytes <= bytes_max
     if not may_stay or header.size_bytes < WHOLE_BYTES_MIN:
         found = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-        # A batch that compresses well would be split, although it fits.
+        # Join a small batch with others only if its decoded records fit the limit. Otherwise keep it whole: it
+        # compresses well, and would be split although it fits.
         if not may_stay or sum(map(_size_of, found)) <= min(bytes_max, JOINED_BYTES_MAX):
             _join(batches, [each for each in found if each.offset >= start], header, bytes_max)
             return

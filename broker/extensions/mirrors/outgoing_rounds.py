@@ -1,12 +1,12 @@
 """The records of an outgoing mirror, round by round. Each round is a transaction with records and their entries in the
 table of offsets.
 
-Each partition advances by itself. One that either side refuses waits, and the transaction commits without it. If its
-batch may have been written, the transaction must be aborted. So its next attempts have rounds of their own. These take
-at most half of the time.
+Each partition advances independently. If either cluster refuses a partition, it waits, and the transaction commits
+without it. If the refused batch may have been written anyway, the transaction must be aborted. Such a partition is
+retried in separate rounds, which take at most half of the time.
 
-Partitions that were served go to the end of the line. The size of a round follows from how long the last ones took, so
-that the transaction ends in time also on a slow line. A record above that size gets more time instead.
+Partitions that were just copied go last in the next round. The size of a round follows from how long the last ones
+took, so that the transaction ends in time even on a slow network. A record above that size gets more time instead.
 
 Each round needs the coordinator of the transactions and the leader of the table. No record is copied without them.
 """
@@ -56,15 +56,17 @@ logger = logging.getLogger(__name__)
 
 # The size limit of a batch of the table. The target may allow only small ones.
 ENTRIES_BYTES_MAX = 64 * 1024
-# The size of the first round. A line with 2 KB/s still transfers it before the transaction expires.
+# The size of the first transaction. Even at 2 KB/s, it is transferred before the transaction expires.
 FIRST_ROUND_BYTES = 64 * 1024
-# The pause before records that were refused are sent again. A leader moves in less time than an operator needs.
+# The pauses before refused records are sent again. They are shorter after errors such as a leader change, which pass
+# without an operator.
 FIRST_RETRY_S = 2.0
 FIRST_RETRY_OF_MOVED_S = 0.1
 RETRY_OF_MOVED_S_MAX = 5.0
-# How long a leader waits for records while another one has some.
+# The `max_wait_ms` of a fetch while some partition has records to copy, so that idle brokers do not delay those.
 BEHIND_WAIT_MS = 10
-# A large record may take this multiple of what the measured speed suggests, or of what its last attempt took.
+# An oversized record gets extra time: SPEED_MARGIN times what the measured speed suggests, or ATTEMPT_GROWTH times its
+# longest failed attempt, whichever is more.
 SPEED_MARGIN = 2
 ATTEMPT_GROWTH = 4
 # The default of transaction.max.timeout.ms.
@@ -81,7 +83,8 @@ class SentPartition:
     position: int
     # The leader epoch of the record before `position`. -1 if it is not known.
     leader_epoch: int = -1
-    # The checksum of the batch before `position`, until it was compared. -1 afterwards, or if it cannot be compared.
+    # The checksum of the last copied batch, kept until a check shows that the local log still has that batch. -1 after
+    # the check, or if the batch cannot be checked.
     checksum: int = -1
     end: int = -1
     high_watermark: int = -1
@@ -94,16 +97,17 @@ class SentPartition:
     advanced_s: float = field(default_factory=time.monotonic)
 
     def entries_for(self, runs: Sequence[Run], last: OutgoingBatch) -> list[Entry]:
-        """Add what was written to `offsets`. Returns what the table must get."""
+        """Add the written `runs` to this partition's offset mapping. Returns the records for the offset table."""
         lost, self.lost = self.lost, 0
         return self.offsets.add(joined(runs), lost, leader_epoch=last.leader_epoch, checksum=last.checksum)
 
 
 @dataclass(slots=True)
 class Refusal:
-    """One side refuses the records of a partition. `is_passing`: this usually ends without an operator.
+    """Why this cluster or the target refuses the records of a partition, and when to retry.
 
-    `has_aborted`: the last attempt has ended a transaction. `longest_s`: how long the longest such attempt took."""
+    `is_passing`: the error usually ends without an operator. `has_aborted`: the last attempt made the transaction
+    abort. `longest_s`: the duration of the longest attempt that did so."""
 
     why: str
     failures: int
@@ -115,14 +119,14 @@ class Refusal:
 
 @dataclass(slots=True)
 class Lasting:
-    """What a mirror has learned about its target. It outlasts a connection."""
+    """The state of an outgoing mirror that is kept across reconnections: refusals, transfer size and timing."""
 
     refusals: dict[TopicPartition, Refusal] = field(default_factory=dict)
     portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
     # The timeout of transactions for the next connection only.
     transaction_ms: int = TRANSACTION_TIMEOUT_MS
-    # By the monotonic clock: the end of the last round, or when the mirror began. And when partitions may be tried
-    # again that have ended a transaction.
+    # Monotonic times. `round_ended_s`: when the last round of copying ended, or the mirror began. `doubtful_at_s`: when
+    # partitions that made a transaction abort may be tried again.
     round_ended_s: float = field(default_factory=time.monotonic)
     doubtful_at_s: float = 0.0
 
@@ -136,7 +140,7 @@ class NeedsLongerTransactions(ClientError):
 class Rounds:
     """Copies records to the target, one transaction at a time.
 
-    All methods raise ClientError or KafkaError. Nothing of the open transaction stays then."""
+    All methods raise ClientError or KafkaError. The open transaction is then never committed."""
 
     def __init__(
         self, name: str, cluster_id: str, settings: MirrorSettings, lasting: Lasting, own: Client, target: Client
@@ -151,7 +155,7 @@ class Rounds:
         # The number of the last round in which each partition was served.
         self._served: dict[TopicPartition, int] = {}
         self._number = 0
-        # The target lacks a partition or its leader, so its topics must be checked.
+        # Set when the target lacks a partition or its leader. The session then checks the target's topics sooner.
         self.misses_partition = False
 
     def commit_entries(self, entries: Sequence[Entry]) -> None:
@@ -163,7 +167,7 @@ class Rounds:
         self._producer.commit()
 
     def copy(self, partitions: Mapping[TopicPartition, SentPartition]) -> int | None:
-        """Copy some of what these partitions have. Waits if that is nothing.
+        """Run one round: copy the next records of these partitions in one transaction. Waits briefly if there are none.
 
         Returns the number of bytes, or None if no partition can be read now."""
         now_s = time.monotonic()
@@ -184,13 +188,14 @@ class Rounds:
         return sum(batch.size_bytes for batches in written.values() for batch in batches)
 
     def _next_in_turn(self, wanted: list[TopicPartition]) -> list[TopicPartition]:
-        """The partitions of the next round: either some of those whose last attempt has ended a transaction, or the
-        others.
+        """Choose the partitions of the next round. Those that made a transaction abort get rounds of their own.
 
-        A request without an answer counts against all its partitions. Trying half of them finds the healthy ones."""
+        Only half of those are tried at a time. A request that times out counts against all its partitions, and halving
+        separates the healthy ones from the faulty one."""
         failures = {one: found.failures for one in wanted if (found := self._refusals.get(one)) and found.has_aborted}
         others = [one for one in wanted if one not in failures]
-        # If there are both kinds, they take turns. On a new connection, the partitions in `others` come first.
+        # Alternate between partitions that made a transaction abort and `others`. A new connection starts with
+        # `others`.
         if not failures or time.monotonic() < self._lasting.doubtful_at_s or (others and self._number % 2 == 0):
             return others
         return sorted(failures, key=lambda one: (failures[one], random.random()))[: (len(failures) + 1) // 2]
@@ -251,7 +256,9 @@ class Rounds:
         sent.position = first
 
     def _has_last_batch(self, partition: TopicPartition, sent: SentPartition) -> bool:
-        """Whether this cluster still has what was copied before this connection. It can have been restored since."""
+        """Whether the local log still has the last batch that was copied. If not, copying the partition stops.
+
+        Checked once for each connection, because this cluster may have been restored from a backup since."""
         if sent.checksum >= 0:
             if not has_batch(self._own, partition, sent.position, sent.checksum):
                 self._stop(partition, sent)
@@ -290,7 +297,7 @@ class Rounds:
                 some = {one: batches[one][number] for one in going}
                 try:
                     offsets = self._write(partitions, some, extra_wait_s)
-                finally:  # the size is exact when a batch is encoded
+                finally:  # count the bytes only now, because encoding makes `size_bytes` exact
                     size_bytes += sum(batch.size_bytes for batch in some.values())
                 for one, offset in offsets.items():
                     written.setdefault(one, []).append(some[one])
@@ -315,7 +322,9 @@ class Rounds:
         return batch.size_bytes > self._portion.size_bytes and batch.count == 1
 
     def _large(self, batches: Mapping[TopicPartition, list[OutgoingBatch]]) -> dict[TopicPartition, int]:
-        """The sizes of the records above the size of a round. They are only written at the beginning of one."""
+        """The size of each partition's first batch, if that is a single record larger than a whole round.
+
+        Only first batches matter, because such a record is only written at the beginning of a round."""
         return {one: found[0].size_bytes for one, found in batches.items() if self._is_large(found[0])}
 
     def _extra_wait_s(self, large: Mapping[TopicPartition, int]) -> float:
@@ -329,9 +338,9 @@ class Rounds:
         return min(extra_s, self._producer.timeout_ms / 1000)
 
     def _put_back(self, batches: Mapping[TopicPartition, list[OutgoingBatch]], error: Exception, took_s: float) -> None:
-        """After a failed round, postpone the partitions with large records, or else those without an answer.
+        """After a failed round, postpone the partitions that probably caused it, so that the next rounds can succeed.
 
-        They must not spoil each further round."""
+        These are the partitions with oversized records or, if there are none, those whose writes timed out."""
         whys = {one: f"a record of {size} bytes was not written: {error}" for one, size in self._large(batches).items()}
         if not whys and isinstance(error, WriteTimedOut):
             silent = set(error.partitions)
@@ -360,7 +369,8 @@ class Rounds:
         for there, error in written.refused.items():
             one = here[there]
             if error.code in TOO_LARGE and batches[one].count > 1:
-                # The limit is not known, or the target compresses in another way.
+                # Retry with smaller batches: the target's limit is unknown, or the target recompresses them to a larger
+                # size.
                 partitions[one].batch_bytes_max = min(partitions[one].batch_bytes_max, batches[one].size_bytes) // 2
             else:
                 self.misses_partition |= error.code in MISSING
@@ -371,9 +381,10 @@ class Rounds:
         return {here[there]: offset for there, offset in written.offsets.items()}
 
     def _begin_again(self, partition: TopicPartition, sent: SentPartition) -> NoReturn:
-        """The target has a new topic, or has lost records, so these would follow after a gap. Forget what was copied.
+        """Clear a partition's offset mapping and raise, because the target has lost copied records or has a new topic.
 
-        The next connection then begins with the first record, or reports that the target has others."""
+        Further records would follow a gap. The next connection starts with the first record again, or reports that the
+        target has other records."""
         self._producer = self._new_producer()
         self.commit_entries(sent.offsets.clear())
         raise KafkaError(
@@ -400,7 +411,8 @@ class Rounds:
     def _refuse(self, partition: TopicPartition, error: KafkaError, *, aborted_after_s: float | None = None) -> None:
         """Note a refusal, and choose when the partition is tried again.
 
-        After an attempt that has ended the transaction, the other partitions get at least as long as it took."""
+        `aborted_after_s` is the duration of an attempt that made the transaction abort. The other partitions then get
+        at least that much time before such an attempt is repeated."""
         known = self._refusals.get(partition)
         failures = 1 if known is None else known.failures + 1
         if failures == 1 and not error.code.retriable:
@@ -410,7 +422,8 @@ class Rounds:
             error.code.retriable and error.code is not ErrorCode.CORRUPT_MESSAGE,
             aborted_after_s is not None,
         )
-        # An attempt to connect can take seconds, for which all partitions wait.
+        # Retry soon after a temporary error, but not after a network error: connecting can block all partitions for
+        # seconds.
         if is_passing and not has_aborted and error.code is not ErrorCode.NETWORK_EXCEPTION:
             first_s, longest_s = FIRST_RETRY_OF_MOVED_S, min(longest_s, RETRY_OF_MOVED_S_MAX)
         if aborted_after_s is not None:

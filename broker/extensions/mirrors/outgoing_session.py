@@ -36,13 +36,14 @@ from millstream.broker.metadata_log import uuid_text
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
-# The table is written in batches of up to 64 KB, whatever the default of the target.
+# The settings of the topic with the offset table. Its batches have up to 64 KB, which the target's default might
+# refuse.
 TABLE_CONFIGS = {"cleanup.policy": "compact", "max.message.bytes": "1048588"}
 # How often the metadata of this cluster are checked for new topics and partitions.
 TOPICS_CHECK_S = 1.0
-# When the topics are checked again if a partition could not begin, or the target lacks one.
+# How soon the topics are checked again if copying a partition could not begin, or the target lacks a partition.
 LOOK_AGAIN_S = 5.0
-# How long a round without partitions waits.
+# The pause after a round in which no partition could be read.
 IDLE_S = 0.1
 
 
@@ -59,11 +60,11 @@ class OutgoingSession:
         lasting: Lasting,
         former: Mapping[TopicPartition, SentPartition],
     ) -> None:
-        """`former`: the partitions of the last connection."""
+        """`former` has the progress of the partitions in the previous session, so that their status carries over."""
         self.partitions: dict[TopicPartition, SentPartition] = {}
         # The partitions that the last check of the topics could not begin.
         self.left_out: frozenset[TopicPartition] = frozenset()
-        # Whether `partitions` is complete, and whether records were written.
+        # `has_begun`: the first check of the topics has filled `partitions`. `has_copied`: records were written.
         self.has_begun = self.has_copied = False
         self._settings, self._own, self._target = settings, own, target
         self._image = image
@@ -73,7 +74,7 @@ class OutgoingSession:
         self._former = former
         self._table: dict[tuple[str, str, int], PartitionOffsets] = {}
         self._rounds: Rounds
-        # The number of partitions by topic id, as the metadata had them at this offset.
+        # The number of partitions by topic id, as of the metadata offset `_checked_offset`.
         self._known_topics: dict[bytes, int] = {}
         self._checked_offset = -1
         self._check_topics_at_s = 0.0
@@ -87,7 +88,7 @@ class OutgoingSession:
         """Copy until the mirror is stopped. Raises ClientError or KafkaError.
 
         `report` gets what the last check of the topics has skipped. `copy_groups` gets the table after each check."""
-        # The former producer is fenced before the table is read.
+        # Creating `Rounds` fences the mirror's previous producer, so the offset table cannot change after it is read.
         cluster_id = self._image().cluster_id
         self._rounds = Rounds(self._name, cluster_id, self._settings, self._lasting, self._own, self._target)
         table = TABLE_TOPIC.format(self._name)
@@ -185,7 +186,7 @@ class OutgoingSession:
         table = {one: self._table.get((name, topic_id, one[1])) for one in new}
         known = {one: offsets for one, offsets in table.items() if offsets is not None and offsets.target_end}
         ends = list_offsets(self._target, list(map(self._at_target, known)), LATEST)
-        # Compaction writes batches again, so they have other checksums.
+        # Checksums cannot be compared in a compacted topic, because compaction rewrites batches.
         can_compare = "compact" not in (configs[POLICY].value or "")
         for one, offsets in known.items():
             end = ends[self._at_target(one)].offset
@@ -215,7 +216,9 @@ class OutgoingSession:
                 sent.end, sent.high_watermark = former.end, former.high_watermark
 
     def _copied_end(self, topic: TopicImage, index: int) -> int:
-        """Up to which offset a mirror has copied the partition from the target. Negative if none says so."""
+        """The offset up to which this partition was once mirrored in from the cluster that is now the target.
+
+        Negative if the metadata know of no such incoming mirror."""
         image = self._image()
         mirrored, mirror = image.mirror_topics.get(topic.topic_id), image.mirrors.get(self._name)
         if mirrored is None or mirror is None or mirrored.mirror not in image.mirrors:
@@ -228,7 +231,7 @@ class OutgoingSession:
     def _led(self, partitions: Sequence[TopicPartition], skip: Skip) -> list[TopicPartition]:
         """The partitions that are not copied yet, and have a leader on both sides.
 
-        Others would delay all until a timeout."""
+        Partitions without a leader are reported and left out, because they would block the rest until a timeout."""
         new = [one for one in partitions if one not in self.partitions]
         there, image = set(self._target.with_leader(map(self._at_target, new))), self._image()
         unreachable = self._target.unreachable(there)

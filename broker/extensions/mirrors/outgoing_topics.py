@@ -30,7 +30,8 @@ from millstream.protocol.records import read_batch_header
 DEFAULT_REPLICAS_MIN_VERSION = 4
 REPLICAS = 3
 BATCH_LIMIT = "max.message.bytes"
-# A new topic gets these also if they are defaults here. All releases have them, and the first records depend on them.
+# Settings that a topic is created with at the target even if they have their default value here. All Kafka releases
+# know them, and they affect the first records.
 FROM_THE_START = (
     "cleanup.policy",
     "delete.retention.ms",
@@ -63,7 +64,9 @@ def partition_counts(target: Client, names: Sequence[str]) -> dict[str, int]:
 
 
 def first_settings(configs: Configs, settings: MirrorSettings) -> dict[str, str]:
-    """What a topic is created with. The defaults of the target are not known before."""
+    """The settings with which a topic is created at the target.
+
+    FROM_THE_START is always included, because the target's defaults are unknown until the topic exists."""
     return {
         name: config.value
         for name, config in configs.items()
@@ -121,7 +124,8 @@ def copy_topic_settings(
 ) -> dict[str, int]:
     """Copy the settings of topics to the target.
 
-    `here` has the settings of topics that exist at the target. Returns their limits for a batch there, if known."""
+    `here` has the local settings of topics that exist at the target. Returns the target's `max.message.bytes` for each
+    topic, where it is known."""
     if not here:
         return {}
     if ApiKey.DESCRIBE_CONFIGS not in target.any().api_versions:
@@ -167,13 +171,13 @@ def find_starts(
     at_target: Callable[[TopicPartition], TopicPartition],
     was_removed: Callable[[Log, int], bool],
 ) -> dict[TopicPartition, int]:
-    """For partitions that were never copied: how many offsets both sides have already, usually 0.
+    """The offset at which to start copying each partition that this mirror has never copied.
 
-    `at_target` gives the name of a partition there. `was_removed`: whether the record at this offset came from the
-    target, and may have expired or been compacted here since.
+    It is 0, unless the topic was once mirrored in from the target, so that both sides have the same first records.
+    Partitions with other records at the target are left out, and reported.
 
-    There are some if the target is the cluster from which these topics came. Partitions with other records there are
-    left out, and reported."""
+    `at_target` gives a partition's name at the target. `was_removed` says whether the record at an offset came from the
+    target, and may have expired or been compacted here since."""
     ends, starts = (list_offsets(target, list(map(at_target, partitions)), which) for which in (LATEST, EARLIEST))
     found = {}
     for one in partitions:
@@ -186,9 +190,10 @@ def find_starts(
         elif theirs.end() < end:
             skip("partition", str(theirs), "a transaction is open at the target. The copy begins when it has ended")
         elif (last := theirs.last_record(start, end)) is None:
-            found[one] = 0  # a failure has ended the first transaction of this mirror
+            found[one] = 0  # the target has no committed records, only those of this mirror's failed first transaction
         elif last == (own_last := ours.record_at(last.offset)) or (own_last is None and was_removed(ours, last.offset)):
-            # Each side has ended the transactions that were open at the promotion, with markers of its own.
+            # The last records match. The logs differ after them only in the markers with which each side ended the
+            # transactions that were open at the promotion.
             found[one] = last.offset + 1
         else:
             why = f"it has other records at the target, up to offset {end}. {OTHER_RECORDS_ADVICE}"
@@ -197,8 +202,10 @@ def find_starts(
 
 
 def has_batch(client: Client, partition: TopicPartition, end: int, checksum: int) -> bool:
-    """Whether the batch with the record before `end` has this checksum. Also true if there is no such batch: it
-    expired, was compacted, or the next fetch shows why. Raises ClientError or KafkaError."""
+    """Whether the batch with the record before `end` has this checksum. Raises ClientError or KafkaError.
+
+    Also true if there is no such batch. It may have expired or been compacted, and the next fetch detects any other
+    cause."""
 
     def read() -> PartitionData:
         data = fetch_batch(client, partition, end - 1)

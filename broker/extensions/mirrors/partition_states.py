@@ -1,7 +1,7 @@
 """The states of copies in the metadata, as the leaders of their partitions read and change them.
 
-The controller decides about each change (`controller/mirrors.py`). `Link` runs the coroutines here as the one piece of
-work that a partition has at a time.
+The controller decides about each change (`controller/mirrors.py`). `Link` runs these coroutines, at most one at a time
+for each partition.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ OTHER_RECORDS = (
     "the source has other records at the same offsets and leader epochs. To copy them, delete the topic here"
 )
 
-# How many reports a node sends at the same time. A promotion needs two for each partition.
+# How many state changes a node sends to the controller at the same time. A promotion needs two for each partition.
 REPORTS_MAX = 20
 
 # Sends a change to the controller. Returns when this node's metadata have it. Raises KafkaError.
@@ -44,7 +44,9 @@ Report = Callable[[Change], Awaitable[Refusals]]
 
 
 class PartitionStates:
-    """All coroutines raise KafkaError or StorageError."""
+    """Reads the states of mirrored partitions, and asks the controller to change them.
+
+    All coroutines raise KafkaError or StorageError."""
 
     def __init__(self, mirror: str, node_id: int, publisher: MetadataPublisher, clock: Clock, report: Report) -> None:
         self._mirror = mirror
@@ -93,7 +95,7 @@ class PartitionStates:
         await self._send(mirrored, source_epoch=source_epoch)
 
     async def send_news(self, mirrored: MirroredPartition) -> None:
-        """Report what happened to the copy, and that it has the source's history again."""
+        """Send pending events to the controller, and end LOG_TRUNCATION if the copy matches the source again."""
         status, events = self._status(mirrored), list(mirrored.events)
         for event in events:
             status = with_event(status, *event, self._clock.now_ms())
@@ -110,7 +112,8 @@ class PartitionStates:
     async def differs(self, mirrored: MirroredPartition) -> None:
         """Fail the topic, because the source has other records at the same offsets.
 
-        Cutting them off is not safe: other replicas could not find out which of theirs are the former ones."""
+        Truncating is not safe: the old and new records have the same leader epochs, so followers could not tell them
+        apart."""
         topic = self.topic_of(mirrored)
         if topic is not None:
             is_same_topic = any(topic.source_topic_id) or self.state_of(mirrored) is MirrorState.LOG_TRUNCATION
@@ -135,7 +138,7 @@ class PartitionStates:
     async def _cut(self, mirrored: MirroredPartition, offset: int) -> None:
         """Cut off the records from `offset` on, or first ask the controller to allow that.
 
-        The other replicas accept the loss of committed records only in a leader epoch that says so."""
+        Followers truncate committed records only in a leader epoch that the controller has marked as unclean."""
         log = mirrored.partition.log
         if log.config.compact:
             # Compaction may have removed older values of keys whose newest ones are cut off. So copy all of it again.
@@ -150,7 +153,7 @@ class PartitionStates:
         await self._send(mirrored, status, accepts_loss=True)
 
     async def skip_to(self, mirrored: MirroredPartition, offset: int) -> None:
-        """The copy has no records that the source still has. Continue at its first batch."""
+        """Empty the copy and restart it at `offset`, because the source has deleted everything that the copy has."""
         if mirrored.events:
             await self.send_news(mirrored)
         mirrored.restart(offset)
@@ -158,7 +161,10 @@ class PartitionStates:
     # --- the end of a copy ------------------------------------------------------------------------------------------
 
     async def finish(self, mirrored: MirroredPartition) -> None:
-        """Make the copy an ordinary partition, in two leader epochs: the records of the second are not the source's."""
+        """Take the next of the two steps that turn the copy into an ordinary partition.
+
+        The first reports where the copied records end. The second runs in a new leader epoch, and ends the source's
+        open transactions, so that those markers cannot be mistaken for the source's."""
         status = self._status(mirrored)
         if status.end_offset < 0:
             await mirrored.committed()

@@ -5,13 +5,15 @@ A slow line or a quota must not make one transfer so long that other partitions 
 
 from __future__ import annotations
 
-# How long one transfer should take at most. It can take twice as long before the size follows.
+# The longest that one transfer should take. One can take twice as long, because the size doubles until it is too slow.
 GOAL_S = 5.0
 BYTES_MIN = 4 * 1024
 
 
 class Portion:
-    """`size_bytes` doubles while transfers are fast, and shrinks at once when one was slow. For one thread."""
+    """The number of bytes to transfer at once, adapted to the measured speed. Not thread-safe.
+
+    `size_bytes` doubles while transfers are fast, and shrinks at once after a slow one."""
 
     def __init__(self, first_bytes: int, bytes_max: int) -> None:
         self.size_bytes = min(first_bytes, bytes_max)
@@ -33,11 +35,11 @@ class Portion:
             self.size_bytes = min(2 * self.size_bytes, self._bytes_max)
 
     def was_too_slow(self, size_bytes: int, seconds: float) -> None:
-        """A transfer has failed after this time. The timeout can be shorter than GOAL_S."""
+        """Shrink the size to at most half of a transfer that failed after `seconds`, even if that is below GOAL_S."""
         self._shrink_to(int(size_bytes * GOAL_S / max(seconds, 2 * GOAL_S)))
 
     def was_throttled(self) -> None:
-        """The other cluster has transferred nothing, because so much exceeds a quota."""
+        """Halve the size, because the other cluster sent an empty response to enforce a quota."""
         self._shrink_to(self.size_bytes // 2)
 
     def _shrink_to(self, size_bytes: int) -> None:

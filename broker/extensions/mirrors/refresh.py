@@ -47,7 +47,8 @@ SYNCS = (
     sync_acls,
     sync_cluster_settings,
 )
-# What is reported as skipped if one of them fails: its kind, and this name.
+# If a function of SYNCS fails, the status lists a skipped item with the name ALL. Its kind comes from the function's
+# name, such as GROUP_OFFSETS for `sync_group_offsets`.
 GROUP_OFFSETS = "group offsets"
 ALL = "all"
 
@@ -68,7 +69,8 @@ class Refresher:
         self._link = link
         self._services = services
         self._report = report
-        # Topics that the source lacked the last time. One answer can be wrong.
+        # Topics that the source lacked in the last refresh. A topic only counts as deleted if it is missing twice in a
+        # row.
         self._absent: frozenset[str] = frozenset()
         link.source.forget()
         self._task = asyncio.get_running_loop().create_task(self._repeat(), name=f"mirror-{link.name}-refresh")
@@ -85,7 +87,7 @@ class Refresher:
             try:
                 await self.refresh()
                 failures = 0
-            except Exception as error:  # it runs again, and the status shows why
+            except Exception as error:  # the loop retries after any error, and the status shows it
                 if not isinstance(error, ClientError | KafkaError | ProtocolError | OSError):
                     logger.exception("refreshing the mirror %s failed", self._link.name)
                 self.problem = connection_problem(error, settings)
@@ -120,7 +122,7 @@ class Refresher:
         self.refreshed_ms = self._services.clock.now_ms()
 
     def _following(self, image: MetadataImage, *, reason: str = "") -> dict[str, MirrorTopic]:
-        """The copies that still follow the source, by name. Or those that have failed for this reason."""
+        """The copies that still follow the source, by name. With `reason`: the copies that failed for that reason."""
         states = (MirrorState.FAILED,) if reason else (MirrorState.MIRRORING, MirrorState.LOG_TRUNCATION)
         return {
             image.topics_by_id[topic.topic_id].name: topic

@@ -11,7 +11,7 @@ Skip = Callable[[str, str, str], None]
 
 
 class Remarks:
-    """Collects remarks about settings. Those that differ only in their topic or group become one."""
+    """Collects remarks about settings, and merges those that differ only in their topic or group."""
 
     def __init__(self, owners: str = "topics") -> None:
         self._owners = owners

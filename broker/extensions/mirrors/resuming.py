@@ -33,7 +33,7 @@ logger = logging.getLogger(__name__)
 
 # How many partitions one refresh compares. Each takes two requests.
 COMPARED_MAX = 500
-# Comparing the records of compacted partitions takes longer. After this time, the others wait for the next refresh.
+# The time that one refresh may spend on comparing records of compacted partitions. The rest wait for the next refresh.
 RECORDS_S_MAX = 5.0
 UNPROVEN = (
     "after a compaction, nothing shows that the source still has the history of this copy. To copy it again, delete "
@@ -64,7 +64,7 @@ async def resume_failed(run: MirrorRun, report: Report) -> None:
 def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
     """The failed partitions that can be compared now: the source has their topic, and both sides a leader.
 
-    Asking for the offsets of others would take until a timeout, and fail for all."""
+    Other partitions are left out, because ListOffsets would wait for them until a timeout and then fail for all."""
     image, found = run.image, []
     for mirrored in image.mirror_topics.values():
         topic = image.topics_by_id.get(mirrored.topic_id)
@@ -83,7 +83,7 @@ def failed_partitions(run: MirrorRun) -> list[TopicPartition]:
 
 
 def _absent_before(run: MirrorRun) -> frozenset[str]:
-    """The topics that have only failed because the source did not show them. Their ids prove that it has them again."""
+    """The topics whose copies failed because the source did not list them, and that are back with the same topic id."""
     return frozenset(
         name
         for name, found in run.source_topics.items()
@@ -98,7 +98,8 @@ class _Comparison:
 
     `absent_before`: topics that have only failed because the source did not show them.
 
-    `unproven` gets the compacted partitions of which the source has as many records, but perhaps others."""
+    `unproven` collects compacted partitions whose source is at least as long as the copy, but whose common history
+    could not be proven."""
 
     def __init__(self, settings: MirrorSettings, absent_before: Collection[str], compacted: Collection[str]) -> None:
         self._settings = settings

@@ -16,16 +16,17 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.offsets import list_offsets
 from millstream.protocol import TopicPartition
 
-# The times that are asked for: a second apart at first, and then by a quarter of their age.
+# ListOffsets is asked for times that go back from now: in steps of STEP_S at first, then of STEP_SHARE of the age, up
+# to AGE_S_MAX. The search ends after ASKING_S_MAX.
 STEP_S = 1.0
 STEP_SHARE = 0.25
 AGE_S_MAX = 24 * 3600.0
 ASKING_S_MAX = 5.0
-# So many pauses between records make a rhythm.
+# How many pauses between a topic's last records are enough to estimate its producer's usual pause.
 PAUSES_MAX = 4
 # A producer is taken to have stopped after this multiple of its usual pause.
 QUIET_PAUSES = 2
-# Each pause that was seen is a reason to wait for a rhythm that is slower by so much.
+# A promotion waits for a slow producer only if its usual pause is at most this long for each pause that was observed.
 PATIENCE_S = 5.0
 
 
@@ -38,17 +39,21 @@ class Rhythm(NamedTuple):
 
     @property
     def undecided_s(self) -> float:
-        """For how much longer silence does not mean that the producers have stopped."""
+        """The seconds for which the topic must still stay quiet before its producers count as stopped."""
         return max(0.0, QUIET_PAUSES * self.pause_s - self.age_s)
 
     @property
     def is_worth_waiting(self) -> bool:
-        """Whether enough pauses show this rhythm to justify a wait. The other clients are stopped meanwhile."""
+        """Whether enough pauses were observed to justify waiting for this producer.
+
+        A wait is costly, because the applications are stopped during a promotion."""
         return self.pause_s <= PATIENCE_S * self.pauses
 
 
 def read_rhythms(client: Client, partitions: Collection[TopicPartition]) -> dict[str, Rhythm]:
-    """The rhythms of the topics whose next record would not be overdue. Raises ClientError or KafkaError."""
+    """The usual pause between records, for each topic whose producer may still be running.
+
+    Raises ClientError or KafkaError."""
     now_s, until_s = time.time(), time.monotonic() + ASKING_S_MAX
 
     def first_times(wanted: Collection[TopicPartition], age_s: float) -> dict[TopicPartition, float]:
@@ -80,9 +85,9 @@ def _ages() -> Iterator[float]:
 
 
 def rhythm_of(times: list[float], now_s: float) -> Rhythm:
-    """`times` are sorted, and at least two. The clock of a producer can be ahead."""
+    """Estimate a producer's usual pause from at least two sorted record timestamps, which may be later than `now_s`."""
     pauses = [later - earlier for earlier, later in pairwise(times)]
     usual = Rhythm(median_low(pauses), len(pauses), max(0.0, now_s - times[-1]))
-    # A slow producer can have begun, or be left, after a fast one.
+    # Prefer the last pause if it is longer than the median: a slow producer may remain after a fast one has stopped.
     last = usual._replace(pause_s=pauses[-1])
     return last if last.pause_s > usual.pause_s and last.is_worth_waiting else usual

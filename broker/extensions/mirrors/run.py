@@ -23,7 +23,7 @@ class MirrorRun:
     source: Source
     source_topics: Mapping[str, MetadataResponseTopic]
     skipped: list[Skipped] = field(default_factory=list)
-    # The states of the copies that follow the source. A command also brings paused ones up to date.
+    # Only copies in these states are refreshed. Commands such as `sync` add PAUSED.
     states: tuple[MirrorState, ...] = (MirrorState.MIRRORING,)
 
     @property
@@ -43,7 +43,7 @@ class MirrorRun:
         return self.image.topics_by_id[topic.topic_id].name
 
     def skip(self, kind: str, name: str, why: str) -> None:
-        """Something was not copied. The status lists what the last refresh has skipped."""
+        """Record that something was not copied, and why. The status lists these for the last refresh."""
         self.skipped.append(Skipped(kind, name, why))
 
 

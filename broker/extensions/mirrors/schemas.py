@@ -25,14 +25,15 @@ from millstream.broker.security.client_config import tls_context
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse
 
-# The answer must not stop other clients of the node for long. A registry may return fewer at once.
+# How many schemas one request lists. It is small, so that the response does not block the node's other clients for
+# long.
 PAGE_SCHEMAS = 100
-# What describes a schema, besides its text. Registries add more, such as GUIDs, which follow from these.
+# The fields of a schema that are copied besides its text. Registries derive the rest, such as GUIDs, from these.
 FIELDS = ("schemaType", "references", "metadata", "ruleSet")
-# If a registry has schemas of its own, the explanation names so many of them.
+# How many schemas the message names when the target registry cannot be used because it has schemas of its own.
 NAMED_MAX = 3
 DEFAULT_CONTEXT = "."
-# The prefix `:*:` of a query.
+# The URL-encoded subject prefix `:*:`, which selects all contexts.
 EVERY_CONTEXT = "%3A*%3A"
 
 # Subject and version.
@@ -45,7 +46,7 @@ SubjectName = Callable[[str], str | None]
 
 class Registry(Protocol):
     def ask(self, method: str, path: str, body: Any = None) -> Any:
-        """The response as JSON, or None if the registry does not have this.
+        """Send a REST request, and return the decoded JSON response. None if the resource does not exist.
 
         Raises RegistryRefused, or ClientError if it does not answer."""
 
@@ -76,7 +77,7 @@ class OwnRegistry:
 class OtherRegistry:
     """The registry at `schema.registry.url`, which can name several nodes. The first one that answers is enough.
 
-    Their certificates can have the authority of the brokers."""
+    Their TLS certificates are checked with the same `ssl.*` settings as those of the brokers."""
 
     def __init__(self, settings: MirrorSettings) -> None:
         self._nodes = [
@@ -116,8 +117,10 @@ def copy_schemas(
     may_begin: Callable[[], bool],
     also_as: SubjectName = lambda subject: None,
 ) -> None:
-    """Copy what the target lacks. `may_begin` says if the target may become a copy. `also_as` gives a second name for a
-    subject there, or None.
+    """Copy the schemas that the target registry lacks.
+
+    `may_begin` says whether the target may be switched to IMPORT mode. `also_as` gives an additional name under which a
+    subject is copied, or None.
 
     Raises ClientError if a registry does not answer."""
     wanted, known = _read_schemas(source), _read_schemas(target)
@@ -149,10 +152,10 @@ def copy_schemas(
 
 
 def topic_subjects(settings: MirrorSettings, is_mirrored: Callable[[str], bool]) -> SubjectName:
-    """Serializers name a subject after its topic. So it also gets the name that follows from that of the copy.
+    """Returns a function that gives a topic's subject a second name with the mirror's prefix, or None.
 
-    `is_mirrored`: whether the mirror really copies a topic. Copies in both directions would otherwise get more and more
-    names."""
+    Serializers name a subject after its topic, so `east.orders` needs `east.orders-value`. Only topics for which
+    `is_mirrored` is true get one. Otherwise mirrors in both directions would add prefixes without end."""
 
     def second_name(subject: str) -> str | None:
         topic, _, part = subject.rpartition("-")
@@ -163,7 +166,7 @@ def topic_subjects(settings: MirrorSettings, is_mirrored: Callable[[str], bool])
 
 
 def _second_names(subjects: Collection[str], also_as: SubjectName) -> dict[str, str]:
-    """The subject for each second name. A subject that has this name already keeps its own schemas."""
+    """Maps each additional name from `also_as` to its original subject, except names that are subjects already."""
     names = {also_as(subject): subject for subject in subjects}
     return {second: subject for second, subject in names.items() if second is not None and second not in subjects}
 
@@ -178,7 +181,7 @@ def copy_configs(
 ) -> None:
     """Copy the compatibility levels of all subjects, or of some. They matter when the target accepts new schemas again.
 
-    A registry that is no copy keeps its own."""
+    Nothing is copied to a context of the target that is not in IMPORT mode."""
     subjects: list[str] = source.ask("GET", f"/subjects?subjectPrefix={EVERY_CONTEXT}") or []
     if subjects_max is not None and len(subjects) > subjects_max:
         subjects = random.sample(subjects, subjects_max)
@@ -192,7 +195,7 @@ def copy_configs(
 
 
 def is_importing(registry: Registry) -> bool:
-    """Whether it gets its schemas from another one."""
+    """Whether the registry is in IMPORT mode, in which it gets its schemas from another registry."""
     return _mode(registry, "") == "IMPORT"
 
 
@@ -281,7 +284,7 @@ def _after_their_references(schemas: Mapping[Version, Schema]) -> list[Version]:
     references = {version: _references(version, schemas[version]) for version in by_id}
     try:
         return [version for version in TopologicalSorter(references).static_order() if version in schemas]
-    except CycleError:  # the target refuses some of them, and says which
+    except CycleError:  # the references form a cycle: the target will refuse those schemas, which is reported
         return by_id
 
 
@@ -298,8 +301,8 @@ def _numbers_there(
 ) -> dict[Version, int]:
     """The version that each schema has at the target, or will get.
 
-    It is another one if the source has permanently deleted a schema and used its version again. The target keeps the
-    former schema, because records can have its id."""
+    The version differs from the source's if the source permanently deleted a schema and reused its version number. The
+    target keeps the old schema, because records can still have its id."""
     by_id = {(subject, schema["id"]): number for (subject, number), schema in known.items()}
     numbers, last = {}, dict[str, int]()
     for subject, number in sorted({*wanted, *known}):
@@ -349,7 +352,9 @@ def _begin_import(
     skip: Skip,
     may_begin: Callable[[], bool],
 ) -> bool:
-    """Whether the target accepts ids now. It must not have schemas of its own, because theirs could be the same."""
+    """Switch the target to IMPORT mode if necessary. Returns whether it now accepts schemas with given ids.
+
+    A target with schemas of its own is not switched, because their ids could collide with the source's."""
     scopes = [scope for scope in _scopes(wanted) if _mode(target, scope) != "IMPORT"]
     if not scopes:
         return True
@@ -410,7 +415,7 @@ def _copy_config(source: Registry, target: Registry, subject: str, skip: Skip, *
     config, known = source.ask("GET", _path("config", subject)), target.ask("GET", path)
     if config is None or config == known:
         return
-    # The level has another name in requests.
+    # Responses call the field `compatibilityLevel`, but requests must call it `compatibility`.
     changes = {"compatibility" if name == "compatibilityLevel" else name: value for name, value in config.items()}
     try:
         target.ask("PUT", path, changes)

@@ -16,7 +16,7 @@ from millstream.protocol import ApiKey, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 
-# By the name of a setting.
+# The described settings of one topic, group or broker, by name.
 Configs = Mapping[str, DescribeConfigsResourceResult]
 
 POLICY = "cleanup.policy"
@@ -24,7 +24,8 @@ POLICY = "cleanup.policy"
 KEEPING = ("delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms")
 # These decide what a topic deletes.
 DELETING = (POLICY, *KEEPING)
-# Releases before 0.11 stored records in another format, and later ones could keep it. Consumers get the same records.
+# This setting is never compared or copied: it selects the storage format, and consumers get the same records either
+# way.
 FORMAT = "message.format.version"
 EXCLUDED = "topic.properties.exclude has it"
 
@@ -43,7 +44,7 @@ class Difference(NamedTuple):
 
 
 def differences(source: Configs, target: Configs) -> list[Difference]:
-    """A setting that only one side knows counts if it was changed from its default there."""
+    """The settings whose values differ. One that only one side has is included unless it has its default there."""
     found = []
     for name in sorted((source.keys() | target.keys()) - {FORMAT}):
         ours, theirs = (side[name].value if name in side else None for side in (source, target))
@@ -69,7 +70,7 @@ def _meaning(text: str) -> object:
 
 
 def is_own(configs: Configs, setting: str) -> bool:
-    """Whether it was set on the topic or group itself."""
+    """Whether the setting was set on the topic or group itself, and is not inherited from the broker."""
     return setting in configs and configs[setting].config_source in (ConfigSource.TOPIC, ConfigSource.GROUP)
 
 
@@ -90,9 +91,9 @@ def _limit(text: str) -> float:
 def plan(
     source: Configs, target: Configs, is_excluded: Callable[[str], bool], why_kept: Callable[[Difference], str]
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """The values that the copy must get, and why the other differences stay, both by setting.
+    """Returns the settings to change at the copy, and the reason for each difference that stays, both by name.
 
-    `why_kept` says why the copy keeps its value. It returns nothing if it does not."""
+    `why_kept` gives the reason why the copy must keep its own value, or "" if the value may be overwritten."""
     found = {each.setting: each for each in differences(source, target)}
     # Also copy settings that are set at the source and only equal the target's default, because that default can
     # change.
@@ -118,7 +119,9 @@ def plan(
 
 
 def set_settings(target: Client, kind: ResourceType, name: str, changes: Mapping[str, str]) -> dict[str, str]:
-    """If some values are refused, the others are set. Returns why, by setting. Raises ClientError."""
+    """Apply `changes` to a topic or group, and return the reason for each setting that was refused.
+
+    The remaining settings are still applied. Raises ClientError."""
     if not changes:
         return {}
     if ApiKey.INCREMENTAL_ALTER_CONFIGS not in target.any().api_versions:
@@ -131,7 +134,7 @@ def set_settings(target: Client, kind: ResourceType, name: str, changes: Mapping
     else:
         return {}
     refusals: dict[str, str] = {}
-    # The policy comes last, because the others limit what it deletes.
+    # Set `cleanup.policy` last, so that the retention limits are in place before it can delete anything.
     for setting in sorted(changes, key=POLICY.__eq__):
         refusals |= set_settings(target, kind, name, {setting: changes[setting]})
     return refusals

@@ -43,7 +43,7 @@ class MirrorSettings:
     topics_exclude: str = string("__.*", "Topics that are not copied although topics.include matches.")
     groups_include: str = string(".*", "The groups whose committed offsets are copied.")
     groups_exclude: str = string("", "Groups whose offsets are not copied although groups.include matches.")
-    # KIP-1279 has `.*`. But then who administers the source could administer this cluster, too.
+    # KIP-1279 has the default `.*`. That would also copy cluster ACLs, and make the source's administrators ours.
     acls_include: str = string(
         "topic|group|transactional-id",
         "The access control lists to copy: rules of the form type;name;operation;permission;principal;host, joined by "
@@ -131,7 +131,7 @@ class MirrorSettings:
     @cached_property
     def includes_topic(self) -> Callable[[str], bool]:
         """Whether a topic is copied. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
-        # The registry of this cluster writes the topic itself when schemas are copied to it.
+        # If schemas are copied, the registry's topic is excluded, because the receiving registry writes it itself.
         excluded = [self.topics_exclude, re.escape(SCHEMAS)] if self.schema_registry_url else [self.topics_exclude]
         return matcher(self.topics_include, ",".join(excluded))
 
@@ -145,7 +145,9 @@ class MirrorSettings:
         return matcher(",".join(self.topic_properties_exclude), "")
 
     def stalled_s(self, problem: str) -> float:
-        """A partition is stalled when it has neither advanced nor had all records for so long."""
+        """The seconds without progress after which an incomplete partition counts as stalled.
+
+        The time is shorter if there is a known `problem`."""
         timeout_s = self.request_timeout_ms / 1000
         return self.fetch_wait_max_ms / 1000 + (min(timeout_s, STALLED_AFTER_ERROR_S) if problem else timeout_s)
 
@@ -154,7 +156,7 @@ class MirrorSettings:
         return self.mirror_topic_prefix + topic
 
     def source_name(self, target: str) -> str:
-        """The name of the topic that has this copy."""
+        """The name at the source of the topic whose copy is called `target`."""
         return target.removeprefix(self.mirror_topic_prefix)
 
 

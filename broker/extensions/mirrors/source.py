@@ -21,7 +21,7 @@ from millstream.protocol.messages.metadata import MetadataResponse, MetadataResp
 
 T = TypeVar("T")
 
-# Topics that the source does not have, or does not show.
+# The errors with which the source answers for a topic that it does not have, or does not show.
 ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
 RELIABLE_EPOCHS_MIN_VERSION = 9
 STOPPING = "the mirror is stopping, or its settings were changed"
@@ -37,8 +37,8 @@ class SourceLeader:
 class SourceMetadata:
     """The brokers and topics of the source.
 
-    `topics` has the topics that the source shows, by the names of their copies. Without a prefix, the names are the
-    same. `hidden`: those with an error, such as a missing permission."""
+    `topics` and `hidden` are keyed by local names: the source's names with the mirror's prefix, if it has one. `hidden`
+    has the topics for which the source returned an error, such as a missing permission."""
 
     cluster_id: str
     brokers: Mapping[int, Address]
@@ -62,7 +62,8 @@ class Source:
 
     def __init__(self, name: str, settings: MirrorSettings) -> None:
         self.forget()
-        # Held while a client waits for new schemas, when they were last looked for, and how long that took.
+        # For copying schemas on a client's demand: a lock that allows one run at a time, the monotonic time at which
+        # the last run began, and its duration.
         self.copying_schemas = asyncio.Lock()
         self.schemas_read_s = self.reading_schemas_s = 0.0
         self._settings = settings
@@ -76,18 +77,21 @@ class Source:
         self._thread.start()
 
     def forget(self) -> None:
-        """Forget what earlier refreshes have seen, because another node has refreshed the mirror since.
+        """Forget the settings and ACLs that earlier refreshes saw, because another node may have refreshed since.
 
-        What was removed there can have been created here again."""
-        # The settings that were set on the topics there, by copy, and those of them that are not set any more.
+        Stale entries could make the mirror delete a setting or an ACL that somebody has created here in the
+        meantime."""
+        # The settings that were set on each topic at the source, by local topic name. `absent_settings` below tracks
+        # those that the source no longer has.
         self.topic_settings: dict[str, Mapping[str, str]] = {}
-        # The values of the source's brokers that the mirror has set on the copies.
+        # The settings that the mirror has set on each copy because they are broker-wide values at the source.
         self.inherited_settings: dict[str, Mapping[str, str]] = {}
         self.absent_settings = Absences[tuple[str, str]]()
         # The access control entries that were copied, and those of them that the source lacks.
         self.acls: frozenset[Acl] = frozenset()
         self.absent_acls = Absences[Acl]()
-        # The address of a registry there that does not copy schemas from here, although a mirror there wants to.
+        # Tracks for how long the source's registry has not been importing, although a mirror there is set up to copy
+        # schemas from here. This detects two mirrors that wait for each other.
         self.idle_registry = Absences[str]()
 
     async def ask(self, work: Callable[[Client], T]) -> T:
@@ -99,7 +103,7 @@ class Source:
         return await answer
 
     async def metadata(self, topics: list[str] | None = None) -> SourceMetadata:
-        """The source's metadata of these topics, or else of all. `topics` are names of copies."""
+        """The source's metadata of `topics`, or of all topics. `topics` has local names, with the mirror's prefix."""
         return await self.ask(lambda client: read_metadata(client, self._settings, topics))
 
     def connection_to(self, address: Address) -> Connection:
@@ -157,7 +161,7 @@ class Source:
 
 
 async def ask_once(name: str, settings: MirrorSettings, work: Callable[[Client], T]) -> T:
-    """`ask` with a new connection: if the source does not answer, this does not try again.
+    """Run `work` with a new client of the source, on a thread. Does not retry if the source does not answer.
 
     Raises KafkaError with a sentence for the user."""
     source = Source(name, settings)
@@ -179,7 +183,9 @@ def _settle(answer: asyncio.Future[Any], result: Any, problem: BaseException | N
 
 
 def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | None = None) -> SourceMetadata:
-    """Request the source's metadata of these topics, or else of all. `topics` are names of copies. Blocks."""
+    """Request the source's metadata of `topics`, or of all topics. Blocks.
+
+    `topics` has local names, with the mirror's prefix."""
     names = None if topics is None else [settings.source_name(topic) for topic in topics]
     response: MetadataResponse = client.metadata(names)
     named = [(settings.target_name(topic.name or ""), topic) for topic in response.topics]
@@ -193,7 +199,7 @@ def read_metadata(client: Client, settings: MirrorSettings, topics: list[str] | 
 
 
 def connection_problem(error: Exception, settings: MirrorSettings) -> str:
-    """A sentence that says what to do."""
+    """A sentence for the user about a failed request to the source, with its address."""
     servers = ",".join(settings.bootstrap_servers)
     if isinstance(error, KafkaError):
         return f"the source at {servers} refuses a request: {error}"

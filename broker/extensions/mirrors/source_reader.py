@@ -46,18 +46,19 @@ logger = logging.getLogger(__name__)
 
 # The limit of records that were received and are not on the disk yet. Above it, the thread waits.
 UNSTORED_BYTES_MAX = 32 * 1024 * 1024
-# With a limited rate, one answer has as much as the mirror may copy in this time.
+# If the mirror is throttled, one fetch asks for as many bytes as its rate allows in this time.
 ANSWER_S_MAX = 0.05
 # The size of the first answer. Later ones follow from the speed of the source.
 FIRST_ANSWER_BYTES = 1024 * 1024
-# After an answer that a quota has left empty. The source delays the next one, too.
+# The pause after a fetch response that is empty because of a quota. The source delays the next response, too.
 THROTTLED_PAUSE_S = 0.1
-# A batch can be larger than a quota ever allows. Its partition then waits, and the others go on.
+# How often a partition's last batch is requested while a quota leaves the responses empty. The batch may never fit the
+# quota, so the partition then backs off, and the thread goes on with the rest.
 THROTTLED_ANSWERS_MAX = 10
-# After this time, the partitions that were compared already get an answer.
+# How long the thread compares partitions with the source before it pauses to fetch those that are already compared.
 COMPARING_S_MAX = 5.0
 FETCH_BY_ID_MIN_VERSION = 13
-# The first version with current leader epochs in requests.
+# The first version of OffsetForLeaderEpoch whose requests have the current leader epoch.
 FENCING_MIN_VERSION = 2
 
 
@@ -80,7 +81,8 @@ class Position:
     start_time_ms: int | None = None
     start_records: int | None = None
     is_compared: bool = False
-    # The end of the copy, and whether a batch may begin before it without a comparison of its records.
+    # `copied_end` is the end offset of the copy. A fetched batch that begins before it is trimmed if `may_overlap` is
+    # set. Otherwise its records are first compared with the copy.
     copied_end: int = 0
     may_overlap: bool = False
 
@@ -104,9 +106,9 @@ class Fetched:
 
 @dataclass(slots=True)
 class Refused:
-    """The source does not answer for one partition. It is not fetched any more.
+    """The source has returned an error for one partition, and the reader has stopped fetching it.
 
-    If the offset is out of range, the log of the source starts and ends at these offsets."""
+    After OFFSET_OUT_OF_RANGE, `start_offset` and `end_offset` are the bounds of the source's log."""
 
     position: Position
     code: ErrorCode
@@ -127,9 +129,9 @@ class Compared:
 
 @dataclass(slots=True)
 class Differs:
-    """The source has another batch before `offset`, with which `records` begin. It is not fetched any more.
+    """The source's batch at the end of the copy is not the copy's last batch, so the reader has stopped fetching.
 
-    The batch can still have the records of the copy."""
+    `records` begins with the source's batch. It may still contain the same records, batched differently."""
 
     position: Position
     records: Buffer
@@ -261,7 +263,7 @@ class SourceReader:
         return []
 
     def _compare(self, connection: Connection, positions: Sequence[Position]) -> None:
-        """Ask for the end of the leader epoch that the copy has reached."""
+        """Check that the source has each copy's history, by leader epoch and last batch, before it is fetched."""
         asked = {each.key: each for each in positions if each.mirrored_epoch >= 0}
         can_ask = connection.api_versions.get(ApiKey.OFFSET_FOR_LEADER_EPOCH, (0, 0))[1] >= FENCING_MIN_VERSION
         if asked and can_ask:
@@ -305,7 +307,9 @@ class SourceReader:
             position.offset = max(position.offset, newest)
 
     def _compare_last_batch(self, connection: Connection, position: Position) -> None:
-        """Go on only if the source's last batch before `offset` is that of the copy, or expired. Raises KafkaError."""
+        """Stop fetching a partition if the source's batch before `offset` is not the copy's last batch.
+
+        A batch that has expired at the source passes. Raises KafkaError."""
         for _ in range(THROTTLED_ANSWERS_MAX):
             if answers := self._request(connection, [position], offset=position.offset - 1, bytes_max=1, wait_ms=0):
                 break
@@ -313,11 +317,11 @@ class SourceReader:
             raise KafkaError(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
         [(_, found)] = answers
         if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE:
-            return  # the next fetch shows why
+            return  # the regular fetch that follows finds out whether the batch has expired or was lost
         if found.error_code:
             self._refuse(Refused(position, ErrorCode(found.error_code)))
         elif not found.records and position.mirrored_epoch >= 0:
-            # The source has it, but its new leader has not committed it yet.
+            # The source has the batch, but does not return it until its new leader has committed it. Retry later.
             self._refuse(Refused(position, ErrorCode.OFFSET_NOT_AVAILABLE))
         elif not found.records or not _is_last_batch(found.records, position):
             self._differs(position, found)
@@ -375,7 +379,7 @@ class SourceReader:
         ]
 
     def _fetch(self, connection: Connection, positions: Sequence[Position]) -> None:
-        # With a limited rate, many small answers, because large ones would arrive in bursts.
+        # If the mirror is throttled, ask for small responses, because large ones would arrive in bursts.
         bytes_max = min(self._portion.size_bytes, max(1, int(self._pace.bytes_per_s * ANSWER_S_MAX)))
         began_s = time.monotonic()
         answers = self._request(connection, positions, bytes_max=bytes_max, wait_ms=self._limits.wait_ms)
@@ -422,7 +426,8 @@ class SourceReader:
             if next_offset > offset:
                 position.offset = position.copied_end = next_offset
                 position.may_overlap = True
-                # The source fills its answer in this order, so the others come first next time.
+                # Move this partition to the end. The source fills its response in request order, so other partitions
+                # come first next time.
                 del self._positions[position.key]
                 self._positions[position.key] = position
                 self._unstored_bytes += size_bytes
@@ -434,7 +439,7 @@ class SourceReader:
 def _is_last_batch(records: Buffer, position: Position) -> bool:
     """Whether `records` begin with the last batch of the copy, by its checksum.
 
-    A topic that was compacted once can lack the batch."""
+    Also true if the source lacks that batch altogether, because compaction may have removed it."""
     if is_legacy(records, 0):
         return False
     header = read_batch_header(records)

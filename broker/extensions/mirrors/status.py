@@ -34,7 +34,8 @@ from millstream.protocol.messages.internal import MirrorsRequest, MirrorsRespons
 ANSWER_TIMEOUT_MS = 5_000
 CLIENT_ID = "mirrors"
 VERSION = 0
-# The copy waits for an answer of the source at most so long while it keeps up, so it does not count as behind.
+# A copy that was complete less than this long ago does not count as behind, because a fetch may wait that long for new
+# records.
 PROMPT_S = 2.0
 
 _TEXTS = {
@@ -92,7 +93,9 @@ async def _ask(services: Services, node_id: int, question: Command) -> list[Mirr
 
 
 class _Row(NamedTuple):
-    """Partitions of one topic that are listed. Rows are sorted in this order."""
+    """The partitions of one topic that a status lists.
+
+    Rows are sorted by `is_later` and `topic`. `is_later` puts failed topics first when the list has pages."""
 
     is_later: bool
     topic: str
@@ -105,7 +108,7 @@ class _Row(NamedTuple):
 def _known(
     image: MetadataImage, command: DescribeMirrors
 ) -> Steps[tuple[dict[str, MirrorStatus], dict[str, list[_Row]]]]:
-    """The mirrors, and which partitions of them the answer lists."""
+    """From the metadata: a status without progress for each mirror, and the partitions to list for each."""
     has_pages = command.rows_max is not None
     statuses = {
         each.name: MirrorStatus(
@@ -162,7 +165,7 @@ def _page(rows: list[_Row], skip: int, most: int) -> list[_Row]:
 
 
 def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorStatus]]:
-    """What this node knows: the partitions that it leads, and the last refresh if it does that."""
+    """This node's part of the status: the partitions that it leads, and the last refresh of mirrors that it runs."""
     name, found = command.name, []
     listed = None if command.topics is None else frozenset(command.topics)
     for link in list(mirrors.links.values()):
@@ -198,9 +201,11 @@ def _of_node(mirrors: Mirrors, command: DescribeMirrors) -> Steps[list[MirrorSta
 def _ends(services: Services, settings: MirrorSettings) -> Steps[dict[str, dict[int, int]]]:
     """The high watermarks of the mirror's partitions that this node leads.
 
-    The thread of an outgoing mirror learns of new records only while its target answers."""
+    The status needs them for the lag, because an outgoing mirror's thread sees no new records while its target is
+    down."""
     ends: dict[str, dict[int, int]] = {}
-    with suppress(KafkaError):  # matching the names takes too long. The thread reports that
+    # The mirror's topic pattern can take too long to match. The mirror's thread reports that, so ignore it here.
+    with suppress(KafkaError):
         for partition in list(services.partitions):
             yield
             if partition.is_leader and settings.includes_topic(partition.topic):
@@ -244,7 +249,7 @@ def _live(mirrored: MirroredPartition, node_id: int, *, is_stalled: bool) -> Par
 def _merged(
     statuses: dict[str, MirrorStatus], chosen: Mapping[str, list[_Row]], answers: Iterable[list[MirrorStatus]]
 ) -> Steps[list[MirrorStatus]]:
-    """The metadata say which copies exist, and their states. The nodes add the progress."""
+    """Combine what the metadata list (`statuses`, `chosen`) with the progress in the nodes' `answers`."""
     live: dict[tuple[str, str, int], PartitionStatus] = {}
     ends: dict[tuple[str, int], int] = {}
     for status in [status for answer in answers for status in answer]:
@@ -255,7 +260,7 @@ def _merged(
         if status.node_id >= 0:
             known.node_id, known.refreshed_ms, known.skipped = status.node_id, status.refreshed_ms, status.skipped
         if known.settings.get("mirror.direction") == "out":
-            known.topics += status.topics  # the metadata do not have them
+            known.topics += status.topics  # the metadata do not list the topics of an outgoing mirror
             ends.update(((topic, index), end) for topic, found in status.ends.items() for index, end in found.items())
             continue
         if known.totals is not None and status.totals is not None:

@@ -26,7 +26,7 @@ STEP_BYTES = 256 * 1024
 IS_SUPPORTED = sys.platform == "linux"
 
 _MS_SYNC = 4
-# `mmap.flush` calls it, too, but keeps the interpreter's lock.
+# Call libc's `msync` directly, because `mmap.flush` holds the GIL while it waits for the disk.
 _msync = ctypes.CDLL(None, use_errno=True).msync
 _msync.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 

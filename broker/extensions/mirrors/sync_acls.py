@@ -5,8 +5,8 @@ deleted when the source has lacked it for some time (`absences.py`).
 
 If copies have a prefix, entries for topics have it, too.
 
-This needs the entries of the last refresh. A node that has just begun to refresh the mirror does not have them, and
-somebody may have created an entry here. So it reports entries that the source lacks, and deletes none of them."""
+Deleting needs the entries of the last refresh, which a node that has just taken over the mirror does not have. It
+cannot tell a revoked entry from one that was created here, so it only reports entries that the source lacks."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def _copy_acls(run: MirrorRun, source: Client, own: Client) -> None:
         rows = describe_acls(source, EVERYTHING)
     except KafkaError as error:
         if error.code is ErrorCode.SECURITY_DISABLED:
-            return  # there are none
+            return  # a source without an authorizer has no ACLs to copy
         raise
     is_wanted, there = rules(run.settings.acls_include), wanted_acls(run.settings, rows, run.skip)
     here = run.image.acls
@@ -43,7 +43,8 @@ def _copy_acls(run: MirrorRun, source: Client, own: Client) -> None:
     if missing and run.services.authorizer is None:
         run.skip("acl", f"{len(missing)} entries", "this cluster has no authorizer (authorizer.class.name)")
         return
-    # In this order, nobody has more permissions here than at the source in between, also if a creation fails.
+    # Restrict access before widening it. Then nobody ever has more permissions here than at the source, even if a step
+    # fails.
     _delete(own, [acl for acl in revoked if acl.effect is AclEffect.ALLOW])
     _create(own, [acl for acl in missing if acl.effect is AclEffect.DENY])
     _create(own, [acl for acl in missing if acl.effect is AclEffect.ALLOW])
@@ -74,7 +75,7 @@ def _delete(own: Client, acls: Sequence[Acl]) -> None:
 
 
 def _admits(acl: Acl, topics: set[str]) -> bool:
-    """Whether it allows something for one of these topics by name."""
+    """Whether the ACL is an ALLOW entry that matches one of `topics` by its literal name or its prefix."""
     if acl.effect is not AclEffect.ALLOW or acl.resource is not Resource.TOPIC:
         return False
     if acl.pattern is PatternType.PREFIXED:

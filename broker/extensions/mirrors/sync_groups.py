@@ -23,7 +23,7 @@ async def sync_group_settings(run: MirrorRun) -> None:
 
 
 async def sync_share_groups(run: MirrorRun) -> None:
-    """Copy where share groups begin. Records that they have finished beyond that are named."""
+    """Copy the start offsets of share groups, and report records after them that a group has already finished."""
     if topics := _source_names(run):
         await on_both(
             run, GroupCopier(run.settings, run.skip, topics, was_cut=partial(_was_cut, run)).copy_share_groups

@@ -28,13 +28,14 @@ from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 if TYPE_CHECKING:
     from millstream.broker.extensions.mirrors.schemas import Registry
 
-# The copies of a mirror that became ordinary topics, or will soon.
+# The states of mirrored topics that have become ordinary topics, or soon will.
 ENDED = frozenset({MirrorState.STOPPING, MirrorState.STOPPED})
-# What is reported as skipped if no schema can be copied.
+# The kind under which the status reports that no schema could be copied.
 ALL_SCHEMAS = "schemas"
-# Clients may ask for ids that do not exist anywhere. The pause is longer if reading all schemas takes long.
+# The shortest pause between two copies of schemas on a client's demand, because clients may keep asking for ids that do
+# not exist. The pause is longer if reading all schemas takes long.
 NEW_SCHEMAS_PAUSE_S = 1.0
-# Subjects whose compatibility level is compared at each refresh.
+# How many randomly chosen subjects have their compatibility level compared at each refresh.
 SETTINGS_PER_REFRESH = 20
 URL = "schema.registry.url"
 FAILURES = (ClientError, KafkaError, ProtocolError, ConfigError, OSError)
@@ -56,7 +57,7 @@ async def require_registry(services: Services, settings: MirrorSettings) -> None
         cluster_id = await asyncio.to_thread(cluster_of, OtherRegistry(settings))
     except ClientError as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
-    if cluster_id == services.cluster_id:  # such as 127.0.0.1, which is another machine for the nodes
+    if cluster_id == services.cluster_id:  # for example 127.0.0.1, which on a node means the node itself
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
             f"{settings.schema_registry_url} is the registry of this cluster itself. Give an address of the other one "
@@ -96,7 +97,8 @@ async def _copy_schemas(run: MirrorRun) -> None:
         is_current = mirror is not None and mirror.settings == run.mirror.settings
         if not is_current or _states(run.image, name) & ENDED:
             return False
-        # A registry that is a copy already stays one when the source has a new context.
+        # If the source also copies schemas from here, go on only if our registry already imports, or wins the
+        # tie-break.
         return not is_source_of_other or is_importing(own) or _begins_first(run, source)
 
     def copy(client: Client) -> None:
@@ -126,7 +128,10 @@ async def _is_copied_back(run: MirrorRun) -> bool:
 
 
 def _begins_first(run: MirrorRun, source: Registry) -> bool:
-    """Two mirrors that begin at the same time find each other, and neither copies schemas. Then one of them begins."""
+    """Whether this cluster should start importing schemas although the source is set up to import ours.
+
+    Two such mirrors that start together would wait for each other for ever. If the source's registry has not begun to
+    import for some time, the cluster with the lower id goes first."""
     from millstream.broker.extensions.mirrors.schemas import is_importing
 
     idle = () if is_importing(source) else (run.settings.schema_registry_url,)
@@ -135,7 +140,7 @@ def _begins_first(run: MirrorRun, source: Registry) -> bool:
 
 
 async def copy_new_schemas(run: MirrorRun) -> None:
-    """Copy what a client misses now, without waiting for the next refresh.
+    """Copy new schemas without waiting for the next refresh, because a client has asked for one that is missing here.
 
     Raises ClientError, ConfigError or KafkaError."""
     asked_s, source = time.monotonic(), run.source
@@ -201,9 +206,9 @@ def send_schemas(
 
 
 def _is_origin(image: MetadataImage, name: str) -> bool:
-    """Whether schemas are still copied from the cluster that this mirror copies to.
+    """Whether an incoming mirror still copies schemas from the target of the outgoing mirror `name`.
 
-    Then none are new here, and the registry there must go on accepting them."""
+    If so, no schemas are sent back: this cluster has no new ones, and the other registry must stay writable."""
     cluster_id = image.mirrors[name].source_cluster_id if name in image.mirrors else ""
     return any(
         mirror.source_cluster_id == cluster_id and _copies_schemas(image, mirror) for mirror in image.mirrors.values()
@@ -211,9 +216,10 @@ def _is_origin(image: MetadataImage, name: str) -> bool:
 
 
 async def accept_schemas(services: Services, settings: MirrorSettings, *, deleted: str = "") -> None:
-    """Let the registry with the copies accept new schemas, unless a mirror still copies some to it.
+    """Take the registry that received a mirror's schemas out of IMPORT mode, unless a mirror still copies to it.
 
-    `deleted` is a mirror that will not. Raises ClientError, ConfigError or KafkaError."""
+    `deleted` names a mirror that is being deleted, and so does not count. Raises ClientError, ConfigError or
+    KafkaError."""
     if not settings.schema_registry_url:
         return
     from millstream.broker.extensions.mirrors.schemas import OtherRegistry, OwnRegistry, end_import

@@ -121,7 +121,10 @@ class _SettingsCopier:
         return bool(removed)
 
     def _in_effect(self, names: Collection[str], changed: Collection[str]) -> dict[str, Configs]:
-        """The settings of the copies. One description is enough for thousands of topics with the same ones."""
+        """The effective settings of each copy in `names`.
+
+        Only one of the topics with identical overrides is described. Topics in `changed` are each described, because
+        the metadata image may not have their change yet."""
         image = self._run.image
         examples: dict[object, str] = {}
         alike = {

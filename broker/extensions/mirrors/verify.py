@@ -53,7 +53,8 @@ from millstream.broker.metadata_log import uuid_text
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 
 RECORDS = "records"
-# The offsets of each stretch of a sample.
+# How many consecutive offsets are compared at each sampled place in a partition: by `verify --sample`, and by a spot
+# check.
 SAMPLE_OFFSETS = 100
 SPOT_OFFSETS = 20
 # A spot check compares partitions in random order, until all are done or this time is up.
@@ -62,7 +63,7 @@ SPOT_S_MAX = 5.0
 SAMPLE_BYTES_MAX = 4 * 1024 * 1024
 READS_ALL = "`millstream mirrors verify` without --sample compares everything"
 COMPACTION_LAG = "min.compaction.lag.ms"
-# The kinds with which other modules report what they cannot read.
+# The kinds of remarks that mean "could not be read". They are listed as unchecked, and not as differences.
 _UNREAD_KINDS = (UNREAD, "acls", "group settings")
 
 
@@ -83,7 +84,8 @@ class Report:
 class Verifier:
     """Compares the two clusters of a mirror.
 
-    `source` has the originals and `target` the copies, in both directions. `topics` are names at the source.
+    `source` is the cluster with the originals and `target` that with the copies, also for an outgoing mirror. `topics`
+    has the names at the source.
 
     `promoted` has the offsets at which promoted copies ended. The methods add to `report`, and raise ClientError or
     KafkaError only if a whole cluster cannot be read."""
@@ -116,7 +118,9 @@ class Verifier:
                 self._compare(source, target, lambda stretches: sampled(stretches, 2, SPOT_OFFSETS))
 
     def check_records(self, samples: int | None, advance: Callable[[int], None]) -> None:
-        """Compare all records, or `samples` stretches of each partition. `advance` counts the partitions."""
+        """Compare all records, or only those at `samples` places in each partition.
+
+        `advance` is called with 1 after each partition, for a progress display."""
         for source, target in self._pairs(self._differs):
             with self._checking(RECORDS, str(source.log)):
                 self._compare(
@@ -217,7 +221,7 @@ class Verifier:
             )
         produced = ProducedCopies(target.log)
         match = produced.match if self._is_outgoing else has_same_content
-        # Only a copy that lacks the start of a stretch is read for its size.
+        # Measuring the copy's size means reading it, so do that only if it has deleted records that are to be compared.
         is_cut = any(each.target.start < target.start for each in stretches)
         bytes_max = sys.maxsize if choose is None else SAMPLE_BYTES_MAX
         cleanup = self._cleanup(one[0], lambda size_bytes: is_cut and target.log.has_bytes(min(size_bytes, bytes_max)))
@@ -322,9 +326,10 @@ class Verifier:
         if self._is_outgoing:
             translated = Translator(self._settings, self._table, self._differs, self._source, self._target)(one, wanted)
             if translated is None:
-                return  # the partition has no records, or they are named as missing
+                return  # nothing was copied of this partition: it is empty, or the record check reports it
             wanted = translated
-        # Later offsets of the source belong to late records, or to those of the way back.
+        # Cap the expected offset at the promotion. Later offsets of the source belong to records that were never copied
+        # from it.
         found = ours[target.partition].start if target.partition in ours else None
         promoted = self._promoted.get(target.partition, math.inf)
         name, wanted = "{} in {}-{}".format(group, *one), int(min(wanted, promoted))
@@ -344,12 +349,15 @@ class Verifier:
 def _expired_before_ms(
     theirs: Mapping[str, str], ours: Mapping[str, str], target_has_bytes: Callable[[int], bool]
 ) -> float:
-    """The copy may have deleted older records. `theirs` and `ours` are the settings of source and copy."""
+    """The timestamp before which retention may have deleted records of the copy: -inf for none, inf for all.
+
+    `theirs` has the topic's settings at the source, and `ours` those of the copy."""
     if "delete" not in theirs.get(POLICY, ""):
         return -math.inf
     retention_bytes = theirs.get("retention.bytes", "")
     is_limited = retention_bytes.isdecimal() and retention_bytes == ours.get("retention.bytes")
-    # Retention leaves at least that much. Only compaction can make it less afterwards.
+    # Retention by size deletes records of any age, so every missing record is excused. It leaves at least
+    # `retention.bytes`, so this only applies to a copy that is still that large, or that compaction may have shrunk.
     if is_limited and ("compact" in theirs[POLICY] or target_has_bytes(int(retention_bytes))):
         return math.inf
     retention_ms = theirs.get("retention.ms", "")
@@ -372,7 +380,9 @@ def _sides(client: Client, partitions: list[TopicPartition]) -> dict[TopicPartit
 def _offsets(
     client: Client, group: str, topics: Collection[str], *, is_share: bool
 ) -> dict[TopicPartition, SharePosition]:
-    """How far a group has read. Other groups than share groups finish their records in order."""
+    """A group's position in each partition of `topics`.
+
+    The offsets of a consumer group are given as a `SharePosition` with no finished records after the start."""
     try:
         if is_share:
             return share_positions(client, group, topics)

@@ -18,16 +18,17 @@ from millstream.protocol.records import Record
 # How many keys of each side are in memory at once. They need about 120 MB.
 KEYS_MAX = 500_000
 ALL_HASHES = range(-sys.maxsize - 1, sys.maxsize + 1)
-# How much of the end of a partition a sample searches.
+# The limits on how much of a partition's end is searched for later records of a key, when only a sample is compared.
 SEARCHED_OFFSETS_MAX = 10_000
 SEARCHED_BYTES_MAX = 16 * 1024 * 1024
 _OFFSET_BITS = 63
 
 
 class NewestValues:
-    """One pass over a partition, for the keys whose hash is in `hashes`.
+    """Collects the newest value of each key on both sides of a compacted partition, during one read of it.
 
-    If they are too many, the pass keeps half of the range. `postponed` has the ranges that need further passes."""
+    Only keys whose hash is in `hashes` are kept. With more than `keys_max` keys, the range is halved, and `postponed`
+    gets the other half, which needs another read."""
 
     def __init__(self, hashes: range, keys_max: int) -> None:
         self.postponed: list[range] = []
@@ -50,7 +51,7 @@ class NewestValues:
         self._newest[1] = {key: newest for key, newest in theirs.items() if key in ours}
 
     def differing(self) -> dict[int, int]:
-        """By the hash of each key with another newest value, or with one on only one side: its offset."""
+        """Maps the hash of each key whose newest value differs, or is on only one side, to that record's offset."""
         ours, theirs = self._newest
         return {
             key: newest % (1 << _OFFSET_BITS)
@@ -68,7 +69,9 @@ class NewestValues:
 
 
 class Lone(NamedTuple):
-    """A record that only `side` has. `offsets` are its place on each side."""
+    """A record that only one side has: the source if `side` is 0, the copy if it is 1.
+
+    `offsets` has the offset that the record has, or would have, at the source and at the copy."""
 
     side: int
     offsets: Sequence[int]
@@ -84,7 +87,9 @@ class LoneRecords:
         self._searched = [sys.maxsize, sys.maxsize]
 
     def note(self, records: Sequence[Record | None], shift: int) -> None:
-        """The next record of each side. The offsets of the copy are higher by `shift`."""
+        """Track a pair of corresponding records of source and copy, of which one can be None.
+
+        The copy's offsets are higher than the source's by `shift`."""
         for side, record in enumerate(records):
             if record is not None:
                 self._lone.pop(hash(record.key), None)

@@ -28,9 +28,10 @@ _Pair = tuple[Record | None, Record | None]
 
 
 class Stretch(NamedTuple):
-    """Offsets of the source and of the copy that must have the same records, in the same order.
+    """A range of offsets at the source and one at the copy that must have the same records, in the same order.
 
-    `is_aligned`: they also have the same distances. Otherwise, the source can have deleted the first ones."""
+    If `is_aligned`, corresponding offsets differ by the constant `shift`. Otherwise only the order is known, and the
+    source may have deleted the first records."""
 
     source: range
     target: range
@@ -54,7 +55,7 @@ class Side(NamedTuple):
 
 
 def stretches_of(runs: Sequence[Run], start: int) -> list[Stretch]:
-    """The stretches to compare, from the table of an outgoing mirror.
+    """The offset ranges of source and copy to compare, from the offset table of an outgoing mirror.
 
     The source has deleted the records before `start`."""
     found, source, target = [], start, runs[0].target if runs else 0
@@ -72,7 +73,7 @@ def stretches_of(runs: Sequence[Run], start: int) -> list[Stretch]:
 
 
 def sampled(stretches: Sequence[Stretch], count: int, offsets: int) -> list[Stretch]:
-    """The first and the last `offsets` offsets, and as many at random places, in `count` stretches."""
+    """Choose up to `count` ranges of `offsets` offsets each: at the start, at the end, and the rest at random."""
     aligned = [each for each in stretches if each.is_aligned and each.source]
     if not aligned:
         return []
@@ -98,7 +99,8 @@ class Cleanup(NamedTuple):
 class Comparison:
     """Compares the records of one partition and its copy.
 
-    All methods raise ClientError or KafkaError. Records from `late_from` on are not missed in the copy."""
+    All methods raise ClientError or KafkaError. The copy may lack the source's records from offset `late_from` on,
+    because those were committed after its promotion."""
 
     def __init__(
         self,
@@ -109,7 +111,7 @@ class Comparison:
         match: Callable[[Record, Record], bool] = has_same_content,
     ) -> None:
         self.compared = 0
-        # Records that only the copy has deleted so far.
+        # How many records retention has deleted at the copy, but not yet at the source.
         self.expired = 0
         # Records of a sample that only one side has. Compaction may or may not have removed them from the other one.
         self.in_doubt = 0
@@ -117,12 +119,12 @@ class Comparison:
         self._sides = source, target
         self._is_compacted, self._expired_before_ms, self._compaction_lag_ms = cleanup
         self._late_from = source.end if late_from is None else late_from
-        # By sentence: how many, and the first offset.
+        # For each kind of difference, keyed by its message template: the count, and the first offset.
         self._found: dict[str, tuple[int, int]] = {}
         self._are_all_equal = True
 
     def of_all(self, stretches: Sequence[Stretch], keys_max: int = KEYS_MAX) -> list[str]:
-        """The differences, as sentences. The stretches must follow each other.
+        """Compare all records in these consecutive offset ranges, and return the differences as sentences.
 
         A compacted partition with more than `keys_max` keys is read several times, unless all records are equal."""
         if not stretches:
@@ -206,7 +208,8 @@ class Comparison:
             return zip_longest(filterfalse(self._is_expired, source), filterfalse(self._is_expired, target))
         if self._is_compacted or not (target_is_cut or source_is_cut):
             return zip_longest(source, target)
-        # Only the ends of both sides are known to belong together.
+        # One side has deleted its first records, and offsets do not correspond. So count both sides and align their
+        # ends.
         ours, theirs = (sum(1 for _ in records) for records in self._read(stretch))
         if theirs > ours and source_is_cut:
             target = islice(target, theirs - ours, None)
@@ -228,7 +231,8 @@ class Comparison:
     def _add_other_values(self, differing: dict[int, int], last: Stretch) -> None:
         """Report the keys whose newest values still differ.
 
-        A later record of a key can have replaced it on one side, also while the others were read."""
+        Keys with a record after the compared range are ignored, because compaction may have removed their older value
+        on one side."""
         for side, start in zip(self._sides, (min(last.source.stop, self._late_from), last.target.stop), strict=True):
             for record in side.log.records(max(start, side.start), side.log.end()) if differing else ():
                 differing.pop(hash(record.key), None)
@@ -244,7 +248,7 @@ class Comparison:
 
 
 class _Cursor:
-    """Reads a partition once, stretch by stretch."""
+    """Reads the records of a partition once, in order. Each call of `until` continues where the last one ended."""
 
     def __init__(self, side: Side, start: int, end: int) -> None:
         self._records = side.log.records(max(start, side.start), min(end, side.end))

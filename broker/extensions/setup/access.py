@@ -40,7 +40,8 @@ def plan_quotas(plan: Plan, client: Client, quotas: Mapping[Entity, Quota]) -> N
 def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: PasswordCheck) -> None:
     """Plan the changes of users.
 
-    A password cannot be read, so `matches` tests it. If it cannot, an existing password stays."""
+    A stored password cannot be read, so `matches` tests the wanted one. If no test is possible, the stored password
+    stays."""
     present = describe_users(client) if users else {}
     untested = []
     for name, user in users.items():
@@ -49,7 +50,8 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
         if set(logins.values()) == {None}:
             untested.append(name)
         mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
-        # Change a mechanism whose login failed last. If this run stops halfway, the next one still sees the difference.
+        # Mechanisms whose login failed are changed last. If this run stops halfway, the next one still finds a wrong
+        # password.
         mechanisms.sort(key=lambda each: logins.get(each) is False)
         if mechanisms:
             credentials = [
@@ -65,7 +67,10 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
 
 
 def plan_acls(plan: Plan, client: Client, acls: Mapping[Acl, Place]) -> None:
-    """All ACLs are created together, because the first ones may take this client's permission to create others."""
+    """Plan the creation of missing ACLs.
+
+    They are sent in as few requests as possible, because the first ACLs may revoke this client's permission to create
+    more."""
     if not acls:
         return
     with refused_at(next(iter(acls.values()))):

@@ -22,7 +22,7 @@ from millstream.broker.extensions.setup.plan import Change, Outcome, Plan, Step
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import plan_groups, plan_topics, wait_for_topics
 
-# Between two comparisons, while a broker does not show a change yet.
+# The pause before the cluster is compared with the set-up again, while a broker does not show a change yet.
 COMPARE_INTERVAL_S = 0.05
 
 
@@ -89,9 +89,10 @@ def apply_with(
 
 
 def _purpose(change: Change) -> Change:
-    """A key for comparing changes.
+    """A key that identifies a change across comparisons, so that it is not made twice.
 
-    It is equal for a change and for what is left of it while a broker shows only some mechanisms of a user."""
+    All changes of one user have the same key, because their details vary while a broker shows only some of the user's
+    new SCRAM mechanisms."""
     return Change("alter", change.kind, change.name) if change.kind == "user" else change
 
 

@@ -15,7 +15,9 @@ from millstream.protocol import ErrorCode
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A file or an environment variable. `line` counts from 1, and is 0 for the whole of it."""
+    """Where a part of the set-up was written: a file or an environment variable.
+
+    `line` counts from 1. It is 0 if no particular line is meant."""
 
     source: str
     line: int = 0

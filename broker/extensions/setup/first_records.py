@@ -76,7 +76,7 @@ class FirstRecords:
         return write_once(self._client, topic.name, _producer_id(records), records.by_partition, written, bytes_max)
 
     def _written(self, plan: Plan, topic: Topic, records: FileRecords, state: TopicState) -> Mapping[int, int] | None:
-        """How many of its records each partition has had. None if the topic began with other records."""
+        """How many of the file's records each partition has already got. None if the topic began with other records."""
         assert topic.records is not None
         client, name, producer_id = self._client, topic.name, _producer_id(records)
         partitions = [(name, index) for index in range(state.present_partitions)]
@@ -87,11 +87,12 @@ class FirstRecords:
         wanted = {index: len(each) for index, each in records.by_partition.items()}
         counts = counts_of_leaders(client, name, used)
         starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
-        # Partitions in which retention or compaction may have deleted our records. Unless some of them are found, all
-        # count as written.
+        # The partitions in which retention or compaction may have deleted the file's records. If no trace of our
+        # producer is left in such a partition, all its records count as written.
         cleaned = {i for i in used if starts[i] or (is_compacted(state.settings) and ends[i] >= wanted.get(i, 0))}
-        # Leaders forget a producer after a day, but its batches are still in the log. The log is only read if there is
-        # a sign of a stopped run, and to its end only if it began with ours.
+        # Leaders forget a producer after a day, but its batches are still in the log. So read the start of the log of
+        # such partitions, but only if a run seems to have stopped halfway. The rest is read below, once our producer
+        # was found.
         unknown = [index for index in used if producer_id not in counts[index]]
         if any(ends.get(index, 0) < count for index, count in wanted.items()):
             doubtful = unknown

@@ -43,8 +43,8 @@ class StartSetup:
 def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, brokers_max: int | None) -> StartSetup:
     """Read the set-up of a node, and check it. Raises SetupError.
 
-    `metadata` is that of the cluster, or None if only other nodes know it. They may have changed the limits of
-    settings. `brokers_max` is None if any number of brokers can join."""
+    `metadata` is the cluster's metadata, or None if this node does not have them yet. Checks that depend on dynamic
+    broker settings are then skipped. `brokers_max` is None if any number of brokers can join."""
     of_file = read_setup(config.setup_file) if config.setup_file else Setup()
     of_variable = _with_possible_replicas(topics_from_variable(config.create_topics), brokers_max)
     setup = of_variable | of_file
@@ -71,7 +71,9 @@ def checked_setup(config: BrokerConfig, *, metadata: MetadataImage | None, broke
 
 
 def _with_possible_replicas(setup: Setup, brokers_max: int | None) -> Setup:
-    """Compose files with KAFKA_CREATE_TOPICS often come from larger clusters. A single node starts with them, too."""
+    """Lower each topic's replication factor to `brokers_max`, with a warning.
+
+    Compose files with KAFKA_CREATE_TOPICS often come from larger clusters, and should also work with a single node."""
     topics = dict(setup.topics)
     for name, topic in setup.topics.items():
         if brokers_max is not None and topic.replicas and topic.replicas.number > brokers_max:
@@ -168,11 +170,11 @@ class _EmptyRegistry(RegistryClient):
 
 @contextmanager
 def _at(place: Place, settings: Mapping[str, Setting] | None = None) -> Iterator[None]:
-    """Turn the refusal of a setting into a mistake in its line, or at `place` if it is none of `settings`."""
+    """Turn an invalid setting into a SetupError at that setting's line, or at `place` if it is not in `settings`."""
     try:
         yield
     except (ConfigError, KafkaError) as error:
-        # The KafkaError of a setting is raised while its ConfigError is handled.
+        # A KafkaError about a setting wraps a ConfigError, which has the setting's name.
         refusal = error if isinstance(error, ConfigError) else error.__context__
         assert isinstance(refusal, ConfigError), error
         setting = (settings or {}).get(refusal.key or "")

@@ -71,7 +71,7 @@ class NodeSetup:
         self._setup = setup
         self._services = services
         self._former = former
-        # Not one of the event loop's threads: a stop would wait for those.
+        # Use a separate thread, and not the event loop's default executor, for which a shutdown would wait.
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="setup")
         self._connections = OwnConnections(services, dispatcher)
         self._address = endpoints[self._connections.name]
@@ -162,9 +162,9 @@ class NodeSetup:
             _warn_of_records(topics, _reason(error))
 
     async def _repeat(self, part: Callable[[], Setup]) -> None:
-        """Apply a part of the set-up, and retry after passing errors.
+        """Apply a part of the set-up, and retry after temporary errors.
 
-        There is no limit of attempts: a node that stopped instead would be missing for the others."""
+        It retries without limit, because the other nodes may need this one, which would stop if it gave up."""
         failures = 0
         while True:
             try:
@@ -222,7 +222,8 @@ class NodeSetup:
 def _has_expected_brokers(config: BrokerConfig, image: MetadataImage) -> bool:
     """Whether the expected brokers are active.
 
-    If this node has both roles, the other voters usually have them, too. Otherwise, the number is not known."""
+    A node that is also a controller expects all voters of the quorum to be brokers. Any other node cannot know the
+    cluster's size, and expects enough machines for the default replication factor."""
     active = {node_id for node_id, broker in image.brokers.items() if broker.is_active}
     if config.is_controller:
         return {voter.node_id for voter in config.controller_quorum_voters} <= active

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 TIMEOUT_S = 15.0
-# Longer than the schema registry waits for its leader.
+# How long a thread waits for work on the event loop. It is longer than the schema registry waits for its leader.
 WORK_S_MAX = 60.0
 
 
@@ -34,7 +34,7 @@ class OwnConnections:
     """The node's end of the pairs of sockets. Implements `ConnectionOwner`. Create it on the event loop's thread."""
 
     def __init__(self, services: Services, dispatcher: network.Dispatcher) -> None:
-        # Responses then have the addresses at which brokers reach each other.
+        # Pose as the inter-broker listener, so that responses have the addresses at which brokers reach each other.
         self.name = services.config.inter_broker_listener_name or ""
         self.frame_bytes_max = services.config.socket_request_max_bytes
         self._dispatcher = dispatcher
@@ -43,13 +43,15 @@ class OwnConnections:
         self.is_closed = False
 
     def open(self) -> socket.socket:
-        """The client's end of a new connection. For other threads."""
+        """Open a connection to this node, and return the client's socket. Call it from outside the event loop."""
         own, other = socket.socketpair()
         self.run(lambda: self._loop.connect_accepted_socket(lambda: network.Connection(self, self._dispatcher), other))
         return own
 
     def run(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Let the event loop do this, and wait for the result. For other threads. Raises ClientError after `close`."""
+        """Run `work` on the event loop, and wait for its result.
+
+        Call it from another thread. Raises ClientError after `close`."""
 
         async def do_work() -> T:
             return await work()

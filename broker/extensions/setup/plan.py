@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from millstream.broker.extensions.setup.description import Place, SetupError
 from millstream.protocol import ErrorCode, KafkaError
 
-# With these errors, a broker refuses what the file asks for. Others are caused by its state, or by missing permissions.
+# The errors that mean a mistake in the set-up file. Other errors come from the broker's state or missing permissions.
 _MISTAKES = frozenset(
     {
         ErrorCode.INVALID_CONFIG,

@@ -51,7 +51,7 @@ DEFAULT_ENTITY = "<default>"
 
 _TOPIC_KEYS = ("partitions", "replicas", "settings", "records")
 _SECTIONS = ("topics", "groups", "schemas", "users", "acls", "quotas")
-# What other tools call our keys, without capitals and punctuation.
+# The names that other tools use for our keys, in lower case and without punctuation. They feed "did you mean" hints.
 _OTHER_NAMES = {
     "config": "settings",
     "configs": "settings",
@@ -74,7 +74,7 @@ _ENTITY_KEYS = dict(zip(("user", "client", "ip"), ENTITY_TYPES, strict=True))
 def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os.environ) -> Setup:
     """Read a set-up file and its schemas. `environment` has the passwords. Raises SetupError."""
     root = read_tree(os.fspath(path))
-    # As in compose files, keys with x- hold anchors.
+    # Ignore keys that begin with x-. As in compose files, they only hold YAML anchors.
     own = {key: node for key, node in root.entries().items() if not key.startswith("x-")}
     given = Node(root.place, root.name, own).fields(_SECTIONS)
     topics, groups, schemas, users, acls, quotas = (given.get(key, Node(root.place, key, None)) for key in _SECTIONS)
@@ -145,7 +145,7 @@ def _group(node: Node) -> Group:
 
 
 def _with_settings(node: Node, keys: tuple[str, ...]) -> Mapping[str, Node]:
-    """The fields of a topic or group. Two mistakes of indentation get their own advice."""
+    """The fields of a topic or group. Raises SetupError with specific advice for common indentation mistakes."""
     has_setting = isinstance(node.value, dict) and any("." in key for key in node.value)
     if node.name in keys and (isinstance(node.value, str) or has_setting):
         raise node.mistake(f"{node.name} belongs to the entry above it: indent it further")
@@ -217,7 +217,9 @@ def _subject(node: Node) -> Subject:
 
 
 def _user(node: Node, environment: Mapping[str, str]) -> User:
-    """Read one user. Errors name no key: after a missing space or quotation mark, it can be a part of the password."""
+    """Read one user.
+
+    Errors never quote a key, because a missing space or quotation mark can make a part of the password a key."""
     keys = ("password", "mechanisms")
     given = node.entries()
     for key, entry in given.items():
@@ -235,7 +237,7 @@ def _password(node: Node, environment: Mapping[str, str]) -> str:
     text = node.text()
     variable = _VARIABLE.fullmatch(text)
     if variable is None:
-        # Otherwise the name of a variable would silently become the password.
+        # Refuse text that looks like a mistyped variable, which would otherwise silently become the password.
         if "${" in text or re.fullmatch(r"\$[A-Z_][A-Z0-9_]*", text):
             raise node.mistake("for a password from the environment, write only ${NAME}")
         if not text:

@@ -17,7 +17,7 @@ from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Record, build_batch
 
-# All records are in memory, so that a mistake in the last line is found before the first one is written.
+# The limits of a records file. It is read into memory as a whole, so that every line is checked before any is written.
 FILE_BYTES_MAX = 64 * 1024 * 1024
 RECORDS_MAX = 1_000_000
 MESSAGE_BYTES_DEFAULT = 1024 * 1024

@@ -17,10 +17,10 @@ from millstream.broker.extensions.schemas.value_schemas import ValueSchema, find
 from millstream.broker.extensions.setup.description import SetupError, Subject, suggestion
 from millstream.broker.extensions.setup.plan import Change, Plan
 
-# For checking records before their schema has an id.
+# The placeholder id with which records are encoded for checking while their schema is not registered yet.
 NO_ID = 0
 REASON_CHARACTERS_MAX = 500
-# How the numbers of errors begin with which a registry refuses a schema.
+# The prefixes of the registry's error codes that mean an incompatible (409) or invalid (422) schema.
 _REFUSALS = ("409", "422")
 
 
@@ -47,7 +47,8 @@ class Subjects:
                 continue
             self._check_text(subject)
             is_new = self._latest(subject.name) is None
-            # The registry can only check with its present level, and with references that it has.
+            # Skip the compatibility check if the plan changes an existing subject's level, or a referenced schema is
+            # not registered yet. The registry could not answer correctly.
             if (request := self._request(subject)) is not None and (is_new or not is_level_new):
                 self._check_compatibility(subject, request)
             detail = subject.type.lower() if is_new else "new version"
@@ -119,7 +120,8 @@ class Subjects:
     def _check_text(self, subject: Subject) -> None:
         """Check a schema without the registry.
 
-        A registry cannot check a schema before it has those that it refers to."""
+        This finds mistakes early: the registry cannot check a schema until the schemas that it refers to are
+        registered."""
         if subject.type in supported_types():
             try:
                 parse_text(subject.type, subject.text, tuple(self._referred_texts(subject).items()), True, False)

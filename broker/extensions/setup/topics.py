@@ -28,7 +28,7 @@ from millstream.protocol.messages.metadata import (
 )
 
 BROKER_DEFAULT = -1
-# Brokers learn of a new topic within milliseconds.
+# The pause between two checks whether a broker knows a new topic. It is short, because that takes only milliseconds.
 VISIBLE_INTERVAL_S = 0.01
 
 _NUMBERS: Mapping[int, Callable[[str], float]] = {
@@ -66,7 +66,7 @@ def plan_topics(plan: Plan, client: Client, topics: Mapping[str, Topic]) -> dict
 def check_collisions(topics: Mapping[str, Topic]) -> None:
     """Raises SetupError if two names differ only in `.` and `_`.
 
-    The broker would only refuse the second topic when the first one exists."""
+    This is checked here because a broker would only notice it after the first topic was created."""
     seen: dict[str, Topic] = {}
     for name, topic in topics.items():
         if (other := seen.setdefault(name.replace(".", "_"), topic)) is not topic:
@@ -185,7 +185,7 @@ def plan_groups(plan: Plan, client: Client, groups: Mapping[str, Group], topics:
     for name in names:
         _plan_settings(plan, client, groups[name], described.get(name, {}))
         queue = groups[name].settings.get(DEAD_LETTER_QUEUE)
-        # Brokers accept any name here, because the topic may be created later.
+        # Only add a note about a missing dead letter topic. Brokers accept any name, because it may be created later.
         if queue and queue.value and queue.value not in topics and not _existing(client, [queue.value]):
             plan.notes.append(f"{queue.place}: there is no topic {queue.value} yet{suggestion(queue.value, topics)}")
 
@@ -221,7 +221,7 @@ def _plan_settings(plan: Plan, client: Client, owner: Topic | Group, described: 
 
 
 def _is_equal(present: DescribeConfigsResourceResult, text: str) -> bool:
-    """Brokers show `true` for `TRUE`, `10` for `010` and `a,b` for `a, b`."""
+    """Whether a broker's setting has the value `text`, ignoring spelling: `TRUE`, `010` and `a, b` are normalised."""
     value, text = (present.value or "").strip(), text.strip()
     if present.config_type in _NUMBERS:
         try:
@@ -245,7 +245,9 @@ def _values(settings: Mapping[str, Setting]) -> dict[str, str]:
 
 @contextmanager
 def _refused(owner: Topic | Group, known: Collection[str]) -> Iterator[None]:
-    """Like `refused_at`, with the line of the number or setting that the broker names. Kafka suggests no names."""
+    """Turn a broker's refusal into a SetupError at the line of the setting or count that caused it.
+
+    For an unknown setting, it suggests a similar name in `known`, because Apache Kafka does not."""
     try:
         yield
     except KafkaError as error:
@@ -273,7 +275,7 @@ def _refused(owner: Topic | Group, known: Collection[str]) -> Iterator[None]:
 
 @contextmanager
 def _unless(code: ErrorCode) -> Iterator[None]:
-    """Leave the block without an exception after this error."""
+    """Suppress a KafkaError with this code."""
     try:
         yield
     except KafkaError as error:

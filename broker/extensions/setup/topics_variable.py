@@ -22,7 +22,7 @@ def topics_from_variable(text: str) -> Setup:
     items: list[str] = []
     for item in _ITEM.findall(re.sub(r"[ \t]*:[ \t]*", ":", text)):
         if item in _POLICIES and items and items[-1].count(":") == 3:
-            items[-1] += f",{item}"  # state:1:1:compact,delete
+            items[-1] += f",{item}"  # a second cleanup policy, as in state:1:1:compact,delete
         else:
             items.append(item)
     topics: dict[str, Topic] = {}

@@ -17,7 +17,7 @@ from millstream.broker.extensions.setup.description import Place, SetupError, su
 
 CHARACTERS_MAX = 1024 * 1024
 DEPTH_MAX = 16
-# The size of the tree if each alias were a copy. A value counts as its characters and `VALUE_SIZE`.
+# The size limit of the tree with all aliases expanded. Each value counts as its characters plus `VALUE_SIZE`.
 EXPANDED_SIZE_MAX = 8 * CHARACTERS_MAX
 VALUE_SIZE = 16
 
@@ -26,9 +26,10 @@ _NULLS = ("", "~", "null", "Null", "NULL")
 _TEXT_TAG = "tag:yaml.org,2002:str"
 _LINE_BREAK = re.compile(r"\r\n|\r|\n")
 _CONTROL_CHARACTER = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ufffe\uffff]")
-# Web pages and word processors have other spaces. Here they indent a line, or follow its dash or its key.
+# Finds a Unicode space, as pasted from web pages, where it breaks YAML: in the indentation, or after a dash or a key.
 _OTHER_SPACE = re.compile(r"(?:- *)?(?:[\w.][\w.-]*+: *)?([\xa0\u2000-\u200b\u202f\u3000\ufeff])")
-# Python's parser does not refuse surrogates and numbers above U+10FFFF in a text with quotation marks.
+# Finds escapes of surrogates or numbers above U+10FFFF in quoted text, which PyYAML's pure Python parser does not
+# refuse.
 _NO_CHARACTER = re.compile(r'"[^"]*?\\(?:(?:u|U0000)[dD][89a-fA-F]|U(?!000|0010)[0-9a-fA-F]{8})')
 _TOO_DEEP = f"the file is nested more than {DEPTH_MAX} levels deep"
 _QUOTE_IT = "put the value in quotation marks"
@@ -115,9 +116,9 @@ def read_tree(path: str) -> Node:
 
 def _read_lines(path: str) -> list[str]:
     try:
-        text = read_text_file(path).removesuffix("\x1a")  # the end of a file for old Windows tools
+        text = read_text_file(path).removesuffix("\x1a")  # old Windows tools end a file with Ctrl-Z
     except OSError as error:
-        # Docker creates a directory if the file of a volume is missing.
+        # Name this case, because Docker creates a directory when the file that it should mount is missing.
         reason = "it is a directory" if os.path.isdir(path) else error.strerror
         raise SetupError(Place(path), f"cannot read the set-up file: {reason}") from None
     except TextFileError as error:
@@ -136,7 +137,7 @@ def _read_lines(path: str) -> list[str]:
 
 
 def _syntax_error(path: str, lines: list[str], error: Any) -> SetupError:
-    # What is never closed is found at a later line. The mistake is where it begins.
+    # The parser notices an unclosed quote or bracket only at a later line. Report the line where it was opened.
     is_unclosed = re.search("quoted scalar|flow|simple key", error.context or "") and error.context_mark
     index = min((error.context_mark if is_unclosed else error.problem_mark).line, len(lines) - 1)
     place = Place(path, index + 1)
@@ -146,7 +147,7 @@ def _syntax_error(path: str, lines: list[str], error: Any) -> SetupError:
         return SetupError(place, "the line is indented with a tab: YAML needs spaces")
     if lines[index].startswith("```"):
         return SetupError(place, "this line belongs to Markdown: remove it")
-    # Python's parser quotes the character that it has found.
+    # Remove the characters that PyYAML quotes in its message, because they could be part of a password.
     problem = re.sub(r",? but (found|got) .*| '.+' (?=that)|(?<=character) '.+'", " ", error.problem).strip()
     if "${" in lines[index]:
         advice = "between brackets, put ${NAME} in quotation marks"

@@ -13,8 +13,8 @@ from typing import Any
 
 from millstream.broker.config import ConfigError
 
-# Options of the HTTP client. All others belong to the provider. The library ends the process if it gets one of these as
-# an option of a provider.
+# The options of obstore's HTTP client. All other options go to the storage provider. They must be kept apart, because
+# obstore ends the process if it gets one of these as a provider option.
 CLIENT_OPTIONS = frozenset(
     {
         "allow_http",
@@ -41,13 +41,12 @@ CLIENT_OPTIONS = frozenset(
 # Size and number of the parts of an object that are on their way at the same time. S3 has no smaller parts.
 UPLOAD_PART_BYTES = 5 * 1024 * 1024
 UPLOAD_PARTS_MAX = 2
-# A server that sends nothing for so long does not respond.
+# A request fails if the server sends nothing for this long.
 SILENCE_S = 30
-# Uploads succeed on links that are at least this fast.
+# The slowest network that the request timeout allows for. Uploads on a slower one time out.
 SLOWEST_LINK_BYTES_PER_S = 32 * 1024
 REQUEST_S_MAX = SILENCE_S + UPLOAD_PARTS_MAX * UPLOAD_PART_BYTES // SLOWEST_LINK_BYTES_PER_S
-# The library repeats failed requests, in growing intervals, and begins no repetition after this time. Then the caller
-# decides.
+# obstore retries a failed read with growing pauses, up to these limits. After that, the caller gets the error.
 READ_RETRIES = {"max_retries": 5, "retry_timeout": timedelta(seconds=2 * SILENCE_S)}
 # Uploads get more retries: if one fails, the whole segment is uploaded again. Signatures are valid for 15 minutes.
 UPLOAD_RETRIES = {"max_retries": 10, "retry_timeout": timedelta(seconds=REQUEST_S_MAX + SILENCE_S)}
@@ -96,7 +95,9 @@ def _open(obstore: Any, url: str, options: Mapping[str, str], retries: Mapping[s
 
 
 def _check_addresses(obstore: Any, url: str, options: Mapping[str, str]) -> None:
-    """Refuse two mistakes that the library accepts. Each request would fail later."""
+    """Raise ConfigError for a URL without a bucket, or an endpoint without http:// or https://.
+
+    obstore accepts both, and then fails at every request."""
     if url.startswith(("http://", "https://")) and _is_plain_server(obstore, url):
         raise ConfigError(
             f"rsm.config.url={url} must name a bucket, such as s3://BUCKET/FOLDER. The address of its server belongs "
@@ -124,7 +125,7 @@ def _is_address(option: str) -> bool:
 
 
 def _wrong_option(obstore: Any, url: str, options: Mapping[str, str], problem: str) -> str | None:
-    """Returns the option that causes this problem also without the others."""
+    """Find the option to blame for the error `problem`, by opening the store with each option alone."""
     for name, text in options.items():
         try:
             _open(obstore, url, {name: text}, READ_RETRIES)

@@ -48,7 +48,7 @@ class CloudStore:
         with self._translated(key):
             first, second = await anext(parts, b""), await anext(parts, None)
             if second is None:
-                await self._put(key, first)  # an upload in parts takes three requests or more
+                await self._put(key, first)  # one part needs one request, while a multipart upload takes three or more
                 return
             async with self._upload_limit:
                 try:
@@ -117,7 +117,8 @@ def open_object_store(url: str, options: Mapping[str, str]) -> ObjectStore:
         logger.warning("rsm.config.url=%s is only for tests: records that were copied are lost with this process", url)
     if not url.lower().startswith("file:"):
         return CloudStore(url, options)
-    unknown = options.keys() - CLIENT_OPTIONS  # a folder needs no HTTP client, so these have no effect
+    # Options of the HTTP client are tolerated, although a folder ignores them.
+    unknown = options.keys() - CLIENT_OPTIONS
     if unknown:
         name = f"rsm.config.{min(unknown)}"
         raise ConfigError(f"{name} has no meaning for a folder (rsm.config.url={url}): remove it", key=name)

@@ -21,7 +21,7 @@ from millstream.wal import File, Filesystem, OsFilesystem
 
 TEMPORARY_SUFFIX = ".tmp"
 # Errors of a directory sync that are ignored. Some file systems, such as shared folders of virtual machines, cannot
-# sync a directory. A directory that this process may not read has no names that it created.
+# sync a directory. And a directory that this process may not read has no entries of ours that would need a sync.
 _CANNOT_SYNC = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EACCES, errno.EPERM})
 
 
@@ -56,7 +56,7 @@ class FolderStore:
 
     def _publish(self, path: str) -> None:
         self._filesystem.rename(path + TEMPORARY_SUFFIX, path)
-        # Another broker may have created the directories, and have been killed before it synced them.
+        # Sync all parent directories, because the broker that created them may have been killed before it synced them.
         self._sync_names(path, self._folder)
 
     def _sync_names(self, path: str, top: str) -> None:

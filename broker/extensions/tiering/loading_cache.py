@@ -15,7 +15,7 @@ Value = TypeVar("Value")
 
 
 class LoadLimit:
-    """Limits how many loads run at the same time. The others wait in order, also if a task loads again and again."""
+    """Limits how many loads run at once. Waiting loads are admitted first come, first served."""
 
     def __init__(self, at_once_max: Callable[[], int]) -> None:
         self._at_once_max = at_once_max
@@ -108,7 +108,7 @@ class LoadingCache(Generic[Key, Value]):
     def _loaded(self, key: Key, task: asyncio.Task[Value]) -> None:
         del self._loads[key]
         if task.cancelled() or task.exception() is not None:
-            return  # those who wait for it get the error
+            return  # cache nothing: the tasks that await the load get its error
         value = task.result()
         self._values[key] = value
         self.size_bytes += self._size_of(value)

@@ -28,14 +28,15 @@ from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
 
-# A leader searches for leftovers when it is elected, and again after this number of checks: a former leader may have
-# been writing an object at the first search. By default this is after ten minutes, and then every day.
+# A new leader searches the object store for objects that the metadata do not list. It searches again after
+# LEFTOVERS_AGAIN_CHECKS periodic checks, because a former leader may still have been writing one, and from then on
+# every LEFTOVERS_INTERVAL_CHECKS. By default, these are ten minutes and one day.
 LEFTOVERS_AGAIN_CHECKS = 20
 LEFTOVERS_INTERVAL_CHECKS = 2880
-# How many segments are deleted before the metadata forgets them. After an error, only these are deleted again.
+# How many remote segments are deleted before the controller is notified. An error repeats at most this many deletions.
 DELETED_AT_ONCE = 100
-# After a failed deletion, this number of checks only uploads segments. The store may refuse deletions for a long time,
-# and without uploads, the disk would fill up.
+# After a failed deletion, deletions pause for this many periodic checks, so that uploads go on. The store may refuse
+# deletions for a long time, and without uploads the disk would fill up.
 DELETION_AGAIN_CHECKS = 20
 
 Step = Callable[[], Awaitable[None]]
@@ -55,7 +56,7 @@ class RemoteLogMaintenance:
         clock: ExpiryClock,
         check_interval_ms: int,
     ) -> None:
-        """`remote_log` returns what the metadata lists now."""
+        """`remote_log` returns the partition's remote segments as the current metadata list them."""
         self.leadership = leadership
         self._store = store
         self._requests = requests
@@ -139,7 +140,7 @@ class RemoteLogMaintenance:
         self._has_searched = True
 
     def _after(self, checks: int) -> int:
-        """The time after this number of checks."""
+        """The monotonic time in ms at which this many more periodic checks will have run."""
         return self._clock.monotonic_ms() + checks * self._check_interval_ms
 
 

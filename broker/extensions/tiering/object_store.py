@@ -83,7 +83,7 @@ INDEXES = ".indexes"
 
 
 class SegmentIndexes(msgspec.Struct, frozen=True):
-    """What a broker needs beside the records, in the formats of the files of the log."""
+    """The indexes and state that are stored beside a remote segment, each in the format of its local file."""
 
     offset_index: bytes
     time_index: bytes

@@ -55,7 +55,7 @@ class RemoteReader:
         remote_log_of: Callable[[Partition], RemoteLog],
         chunk_bytes: int = CHUNK_BYTES,
     ) -> None:
-        """`remote_log_of` returns what the metadata says. Segments are read in chunks of `chunk_bytes`."""
+        """`remote_log_of` returns a partition's remote segments from the metadata. `chunk_bytes` is the read size."""
         self._log_of = remote_log_of
         self._objects = SegmentObjectReader(
             store,
@@ -63,7 +63,7 @@ class RemoteReader:
             index_bytes_max=lambda: config().remote_log_index_file_cache_total_size_bytes,
             chunk_bytes=chunk_bytes,
         )
-        # The last damaged or missing remote segment, so that it is logged once.
+        # The message about the last damaged or missing remote segment, kept so that it is logged only once.
         self._problem = ""
 
     async def close(self) -> None:
@@ -121,7 +121,8 @@ class RemoteReader:
                     if records and isolation is IsolationLevel.READ_COMMITTED:
                         read.aborted = await self._aborted_transactions(partition, log, offset, next_offset)
                     return read
-                # The segment ends with a gap. The disk had what follows when the read began, but that may have changed.
+                # The segment has no batch from `offset` on, so continue after it. Read the metadata again, because the
+                # next records may have moved from the disk to the object store during the await.
                 offset, log = next_offset, self._log_of(partition)
                 segment = log.find(offset)
         local = partition.log.read(
@@ -149,7 +150,8 @@ class RemoteReader:
             ]
             following = log.find(segment.end_offset)
             next_leader_epoch = partition.leader_epoch if following is None else following.leader_epoch
-            # After an unclean election, a remote segment may end before the marker that its index knows.
+            # The snapshot's `open_since` is only reliable if the next segment has the same leader epoch. After an
+            # unclean election, this segment may have been cut before a marker that its index lists.
             is_complete = next_leader_epoch == segment.leader_epoch
             if is_complete and (indexes.open_since is None or indexes.open_since >= end_offset):
                 break
@@ -179,7 +181,8 @@ class RemoteReader:
     async def offset_of_max_timestamp(self, partition: Partition) -> TimestampOffset | None:
         """Returns the first remote record with the largest timestamp."""
         for newest in sorted({segment.max_timestamp for segment in _readable(self._log_of(partition))}, reverse=True):
-            # After an unclean election, a remote segment may end before its newest record.
+            # Try the next lower timestamp if none is found: an unclean election may have cut off a segment's newest
+            # record.
             found = None if newest < 0 else await self.offset_for_timestamp(partition, newest)
             if found is not None:
                 return found
@@ -204,10 +207,10 @@ class RemoteReader:
     # --- replicas ------------------------------------------------------------------------------------------------
 
     async def earlier_records(self, partition: Partition, offset: int) -> EarlierRecords | None:
-        """What a new replica must know of the records before `offset`, where the leader's disk begins.
+        """The leader epochs and producer state that a new replica needs if its log starts at `offset`.
 
-        It describes the records up to the end of a remote segment, which may be a little later. Returns None if the
-        records have expired."""
+        `offset` is the start of the leader's local log. The state is that at the end of the remote segment just before
+        it, which may be a little later. Returns None if those records have expired."""
         log = self._log_of(partition)
         if log.end_offset < offset:
             raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "the metadata of this node does not have the last copies")
@@ -231,7 +234,7 @@ class RemoteReader:
                 raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {offset} has just expired") from error
             problem = f"{partition}: the copy of offset {offset} in the object store cannot be read: {error}"
             is_damaged = isinstance(error, (ObjectMissing, CorruptionError))
-            if is_damaged and problem != self._problem:  # `SegmentObjectReader` reports an outage of the store
+            if is_damaged and problem != self._problem:  # log only damage here: `SegmentObjectReader` logs outages
                 self._problem = problem
                 logger.error("%s", problem)
             code = ErrorCode.CORRUPT_MESSAGE if isinstance(error, CorruptionError) else ErrorCode.KAFKA_STORAGE_ERROR

@@ -45,12 +45,12 @@ logger = logging.getLogger(__name__)
 CHUNK_BYTES = 1024 * 1024
 # How many chunks after a read are loaded in advance.
 CHUNKS_AHEAD = 4
-# Nothing is loaded in advance while so many chunks are on their way.
+# No chunk is prefetched while this many chunks are already loading.
 LOADS_MAX = 16
 CHUNK_CACHE_BYTES = 64 * CHUNK_BYTES
-# Bytes that are searched at once for a batch: one index interval, usually.
+# How many bytes are scanned at once to find a batch. This usually covers the distance between two index entries.
 SCAN_BYTES = 8 * 1024
-# Known positions of reads, so that a consumer that continues needs no index.
+# How many file positions at which reads ended are cached, so that a consumer's next fetch needs no index lookup.
 POSITIONS_KEPT = 10_000
 
 # A chunk of an object: its path, start position and end position.
@@ -109,7 +109,7 @@ class SegmentObjectReader:
         return await self._indexes.get((remote.indexes_path, remote.base_offset))
 
     async def read_indexes(self, remote: SegmentObjects) -> SegmentIndexes:
-        """Read what the cache does not keep: leader epochs and producers."""
+        """Read a segment's whole indexes object from the store, because the cache drops leader epochs and producers."""
         return await self._read_indexes(remote.indexes_path)
 
     def prefetch(self, remote: SegmentObjects) -> None:
@@ -136,7 +136,7 @@ class SegmentObjectReader:
             data = await self._read_bytes(remote, position, size)
         self._remember(remote, next_offset, position + size)
         self._read_ahead(remote, position + size)
-        # A view, unless it would keep much more data in memory than it shows.
+        # Return a view for a large read. Copy a small one, because a view would keep its whole chunk in memory.
         return data[:size] if size > self._chunk_bytes // 2 else bytes(data[:size]), next_offset
 
     async def position_of(self, remote: SegmentObjects, offset: int) -> int:

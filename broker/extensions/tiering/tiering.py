@@ -40,7 +40,7 @@ logger = logging.getLogger(__name__)
 
 # Partitions checked before the event loop serves requests again.
 PARTITIONS_PER_STEP = 50
-# How many remote segments are looked for at the start. One that exists is enough.
+# How many remote segments are looked up at start-up to check that the store is the right one. Finding one is enough.
 REMOTE_SEGMENTS_SOUGHT = 3
 REMOTE_SEGMENTS_ARE_MISSING = "copies are missing"
 
@@ -74,14 +74,15 @@ class Tiering:
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
         # The last problem, so that an outage of the store is logged once.
         self._problem = ""
-        # Whether the store has the remote segments that the metadata names. If not, its folder may not be mounted.
+        # Whether the store was seen to have the remote segments that the metadata list. Until then, nothing is uploaded
+        # or deleted locally, because the store may be a folder that is not mounted.
         self._has_remote_segments = False
         partitions.on_role(self._role_changed)
         publisher.subscribe(self._metadata_updated)
 
     def start(self, background: BackgroundTasks) -> None:
         background.every(self._config().remote_log_manager_task_interval_ms / 1000, "tiered storage", self.check)
-        # A topic may have many objects. The uploads of other topics must not wait until these are deleted.
+        # Deleted topics get a task of their own, so that removing their many objects does not delay uploads.
         background.every(
             self._config().remote_log_manager_task_interval_ms / 1000, "deleted topics", self._deleted_topics.remove
         )
@@ -116,8 +117,8 @@ class Tiering:
     async def delete_records_before(self, partition: Partition, offset: int) -> bool:
         """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
 
-        The metadata has the new start of the log. A later leader therefore knows it, whatever its own log has. It also
-        applies to the first remote segment, which may not be in the metadata yet. Raises KafkaError."""
+        The new log start offset is stored in the metadata, so every later leader knows it. It is stored even if there
+        is no remote segment yet, because the first one may be about to be uploaded. Raises KafkaError."""
         level = finalized(self._publisher.image)[METADATA_VERSION]
         may_have_remote_segments = is_tiered(partition) and level >= TIERED_STORAGE_MIN_LEVEL
         if self.remote_log_of(partition) is EMPTY_REMOTE_LOG and not may_have_remote_segments:
@@ -148,7 +149,7 @@ class Tiering:
         for count, partition in enumerate(list(self._partitions)):
             remote_log = self.remote_log_of(partition)
             if remote_log is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
-                # A follower that was behind may have reached the start of the log now.
+                # Apply the log start offset again, because a lagging follower may only now have reached it.
                 partition.delete_below(remote_log.log_start_offset)
                 if self._has_remote_segments and partition.is_leader and partition not in self._tasks:
                     self._begin(partition)
@@ -212,7 +213,8 @@ class Tiering:
                         break
                     await step()
         except (KafkaError, ObjectStoreError, StorageError) as error:
-            # During an outage, the messages of the store differ in names and durations.
+            # Compare store errors by type only: their messages vary in object names and durations, and would all be
+            # logged.
             problem = type(error).__name__ if isinstance(error, ObjectStoreError) else str(error)
             if led.leadership.is_current and problem != self._problem:
                 self._problem = problem

@@ -148,7 +148,7 @@ class Uploader:
 
 
 def is_tiered(partition: Partition) -> bool:
-    """Whether new segments are copied. As in Kafka, internal topics are not: coordinators load them from the disk."""
+    """Whether the partition's segments are uploaded. Never for internal topics, which coordinators load from disk."""
     return partition.log.config.is_tiered and not is_internal(partition.topic)
 
 
