@@ -175,8 +175,8 @@ def _problem(
     return ""
 
 
-# Advice that is added to the error for an unknown feature. Users get that error when they upgrade to a Kafka release,
-# because Kafka's tool then names all features of that release.
+# Advice that is added to the error for an unknown feature. Users get that error from `kafka-features upgrade` with
+# `--release-version`, because the tool then names all features of that Kafka release.
 _UPGRADE_ALONE = f" It has {', '.join(SUPPORTED)}: name one of them, not a release (--feature {METADATA_VERSION}=N)."
 _CANNOT_DOWNGRADE = (
     "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade."

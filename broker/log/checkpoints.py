@@ -74,7 +74,7 @@ def write_by_topic_id(disk: Disk, path: str, values: Mapping[TopicIdPartition, i
 def read_by_topic_id(disk: Disk, path: str) -> dict[TopicIdPartition, int]:
     """Returns the values in a file of `write_by_topic_id`.
 
-    Raises CorruptionError if the file is damaged, or has names."""
+    Raises CorruptionError if the file is damaged, or has topic names instead of topic ids."""
     values = read_checkpoint(disk, path)
     try:
         return {(bytes.fromhex(topic_id), partition): value for (topic_id, partition), value in values.items()}

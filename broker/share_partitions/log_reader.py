@@ -111,8 +111,9 @@ class LogReader:
 def require_intact(log: PartitionLog, records: bytes | memoryview, offset: int, records_max: int) -> None:
     """Verify the batches of `records_max` offsets that were read from `offset` on. Raises KafkaError and StorageError.
 
-    A group cannot read a record again: members reject a damaged batch, and a gap in the offsets counts as finished.
-    So the log checks the segment now. Later reads end before the damage until it is repaired."""
+    A share group would lose damaged records for good: members reject a damaged batch, and a gap in the offsets counts
+    as finished. So at a sign of damage, the log checks the segment now. Later reads end before the damage until it is
+    repaired."""
     previous_offset = next_offset = offset
     expects_gaps = log.config.compact
     try:

@@ -181,7 +181,8 @@ class OutgoingSession:
         new = self._led([(name, each.partition) for each in topic.partitions], skip)
         for one in new:
             if one in refusals and refusals[one].retry_at_s == math.inf:
-                # Lift a permanent refusal, because the topic may have been created again. Otherwise it recurs.
+                # Lift a permanent refusal, because the topic may have been created again. If it was not, the
+                # target refuses it once more.
                 del refusals[one]
         table = {one: self._table.get((name, topic_id, one[1])) for one in new}
         known = {one: offsets for one, offsets in table.items() if offsets is not None and offsets.target_end}

@@ -273,7 +273,8 @@ def _is_deleted(registry: Registry, version: Version) -> bool:
 
     A list that was read in pages lacks a schema if another one was deleted meanwhile. So ask for this one."""
     found = registry.ask("GET", _path_of(version))
-    return found is None or found["subject"] != version[0]  # it can be found in another context
+    # The registry may answer with a subject of the same name in another context, which is a different subject.
+    return found is None or found["subject"] != version[0]
 
 
 def _after_their_references(schemas: Mapping[Version, Schema]) -> list[Version]:

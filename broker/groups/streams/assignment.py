@@ -192,8 +192,8 @@ class _Balance:
     def _cost(self, process: _Process, task: Task) -> tuple[int, float]:
         """The cost of putting a standby of the task on this process. Lower is better.
 
-        First counts the tags whose value the process lacks, or shares with a process that has the task. The load breaks
-        ties."""
+        The first value is the number of rack-aware tags in which this process adds no diversity: it has no value for
+        the tag, or the same as a process that already has the task. The second value, the load, breaks ties."""
         others = self._places_of[task]
         same = [
             value is None or any(place[index] == value for place in others) for index, value in enumerate(process.place)

@@ -124,7 +124,9 @@ def _compare(
 
 
 def _originals(status: MirrorStatus, settings: MirrorSettings, source: Client, target: Client) -> list[str]:
-    """The source's topics that this mirror should copy. Topics that a mirror would copy back are left out."""
+    """The source's topics that this mirror should copy.
+
+    Topics that another mirror has brought to the source are left out if this mirror does not pass them on."""
     copies, target_id = mirrored_topics(source) or {}, target.metadata([]).cluster_id
     if settings.mirror_direction == "out":
         left_out = set(copies)

@@ -2,7 +2,7 @@
 
 Clients choose the names of groups, topics and clients. So characters that are invisible, or that reverse the text
 after them, are shown as escapes such as `\\u202e`. The same is true for line breaks outside of preformatted text. Only
-fields have them as they are.
+the fields of forms contain these characters unchanged.
 """
 
 from __future__ import annotations
