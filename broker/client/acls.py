@@ -56,7 +56,7 @@ PRODUCER_OPERATIONS = {
 CONSUMER_OPERATIONS = {Resource.TOPIC: (Operation.DESCRIBE, Operation.READ), Resource.GROUP: (Operation.READ,)}
 
 NamedResource = tuple[Resource, str]
-# (effect, principal, host)
+# The part of an ACL that says who is allowed or denied: (effect, principal, host).
 Subject = tuple[AclEffect, str, str]
 Row = dict[str, str]
 
@@ -127,7 +127,7 @@ def describe_acls(client: Client, wanted: DeleteAclsFilter) -> list[Row]:
 
 
 def delete_acls(client: Client, filters: list[DeleteAclsFilter]) -> list[Row]:
-    """Returns what was deleted."""
+    """Delete the ACLs that match any of the filters. Returns the deleted ACLs."""
     response = client.send_to_any(DeleteAclsRequest(filters=filters), DeleteAclsResponse)
     deleted = []
     for result in response.filter_results:
@@ -137,7 +137,7 @@ def delete_acls(client: Client, filters: list[DeleteAclsFilter]) -> list[Row]:
 
 
 def row_of(acl: Acl) -> Row:
-    """An entry as `describe_acls` returns it."""
+    """Convert an ACL to a dict of readable texts, the form in which `describe_acls` returns ACLs."""
     described = AclDescription(
         principal=acl.principal, host=acl.host, operation=acl.operation, permission_type=acl.effect
     )

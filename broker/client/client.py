@@ -56,7 +56,9 @@ class Bootstrap:
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """An error's text, with a monotonic time: when it first occurred, or when to try again."""
+    """The text of an error, with a monotonic time.
+
+    In `Client.retrying`, `at_s` is when the retries began. For an unreachable broker, it is when to connect again."""
 
     why: str
     at_s: float
@@ -70,7 +72,8 @@ class Client:
         self._connections: dict[Address, Connection] = {}
         self._brokers: dict[int, Address] = {}
         self._leaders: dict[TopicPartition, int] = {}
-        # Lost connections are only retried after one has succeeded. Before that, the address is probably wrong.
+        # Whether this client has ever connected to a broker. Until it has, connection errors are not retried, because
+        # the address is probably wrong.
         self._has_connected = False
         # The last error of the action that is being retried, and when the first one came. Other threads may read it.
         self.retrying: Failure | None = None
@@ -260,9 +263,10 @@ class Client:
         return [one for one in wanted if one in led]
 
     def unreachable(self, led: Iterable[TopicPartition]) -> dict[TopicPartition, str]:
-        """The partitions whose leader accepts no connection, and why. `led` is a result of `with_leader`.
+        """Try to connect to the leaders of `led`. Returns the partitions whose leader is unreachable, with the reason.
 
-        Failures are cached for a while, because connecting to a leader behind a firewall only fails at the timeout."""
+        `led` must come from `with_leader`, which looks up the leaders. Failures are cached for a while, because an
+        attempt to connect to a leader behind a firewall takes the whole timeout."""
         leaders = {one: self._brokers.get(self._leaders.get(one, -1)) for one in led}
         known = {address: each for address, each in self._unreachable.items() if each.at_s > time.monotonic()}
         for address in filter(None, set(leaders.values()) - known.keys()):

@@ -88,7 +88,9 @@ def has_same_content(one: Record, other: Record) -> bool:
 
 
 class ProducedCopies:
-    """Compares records with those that a producer has written to `log`, which can have replaced their timestamps."""
+    """Compares original records with the copies that a producer has written to `log`.
+
+    Timestamps may differ if the topic of `log` uses LogAppendTime, because its broker replaces them."""
 
     def __init__(self, log: Log) -> None:
         self._log = log
@@ -97,7 +99,9 @@ class ProducedCopies:
         self.has_append_time: bool | None = None
 
     def match(self, record: Record, copy: Record) -> bool:
-        """Whether `copy` is `record` as a producer wrote it again. Raises ClientError or KafkaError."""
+        """Whether `copy` has the key, value, headers and timestamp of `record`. Raises ClientError or KafkaError.
+
+        The timestamp is ignored if the log of the copy uses LogAppendTime."""
         if (record.key, record.value, record.headers) != (copy.key, copy.value, copy.headers):
             return False
         if record.timestamp != copy.timestamp and self.has_append_time is None:
@@ -111,9 +115,9 @@ class ProducedCopies:
 
 
 def end_alike(one: Log, other: Log, end: int) -> bool:
-    """Whether both logs have the same records just before the offset `end`, committed or not.
+    """Whether both logs have the same records in the batch that contains offset `end - 1`, committed or not.
 
-    Callers take this as proof that the logs are equal up to `end`. False if either cannot be read there now."""
+    Callers take this as proof that the logs are equal up to `end`. False if either log cannot be read there now."""
     try:
         first, second = (fetch_batch(log.client, log.partition, end - 1) for log in (one, other))
         if first.error_code or second.error_code:
@@ -128,11 +132,10 @@ def end_alike(one: Log, other: Log, end: int) -> bool:
 
 
 def batches_agree(one: Buffer, other: Buffer, end: int) -> bool | None:
-    """Whether the first batches of two fetch results have equal records at the offsets before `end` that both have.
+    """Compare the first batch of `one` with the first batch of `other`, record by record.
 
-    None if they share no such offset.
-
-    Raises KafkaError if a batch cannot be decoded."""
+    Only offsets below `end` that occur in both batches are compared. Returns whether their records are equal, or None
+    if there is no such offset. Raises KafkaError if a batch cannot be decoded."""
     ours, theirs = ({each.offset: each for each in _records_of_first(data)} for data in (one, other))
     shared = [offset for offset in ours.keys() & theirs.keys() if offset < end]
     return all(ours[offset] == theirs[offset] for offset in shared) if shared else None

@@ -150,7 +150,8 @@ def alter_configs(
 def is_set(config: DescribeConfigsResourceResult) -> bool:
     """Whether the setting was changed from its default. `config` must have been described with its synonyms."""
     if config.config_source == ConfigSource.DYNAMIC_DEFAULT_BROKER:
-        # KIP-966: every cluster sets min.insync.replicas dynamically, initially to its default value.
+        # KIP-966: every cluster sets min.insync.replicas dynamically, initially to its default value. So a dynamic
+        # value only counts as a change if it differs from the default.
         return (config.value, ConfigSource.DEFAULT) not in [(one.value, one.source) for one in config.synonyms]
     return config.config_source != ConfigSource.DEFAULT
 

@@ -157,7 +157,7 @@ def _log_in(connected: socket.socket, login: ClientExchange, address: Address, c
         with _lost(_text(address)):
             return _exchange(connected, request, response_class, RequestHeader(_api_of(request), version, 0, client_id))
 
-    # Kafka 2.1 only has version 0 of SaslAuthenticate.
+    # Ask for the broker's API versions before the login, because Kafka 2.1 only has version 0 of SaslAuthenticate.
     offered = _api_versions(exchange, _text(address))
     response: Response | None = None
     try:

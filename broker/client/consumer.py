@@ -53,7 +53,8 @@ class Progress:
     """The next offset to read in each partition, and the end offset. A partition without an end is read forever.
 
     With `read_committed`, records of open and aborted transactions are not read. A fetch returns up to
-    `partition_bytes` from each partition, but at least one batch. `is_wanted` can leave out whole batches.
+    `partition_bytes` from each partition, but at least one batch. A batch is skipped without decoding if `is_wanted`
+    returns False for its header.
     """
 
     positions: dict[TopicPartition, int]
@@ -199,7 +200,9 @@ def _records(
 def _batches(
     data: Buffer, aborted: AbortedRecords, is_wanted: Callable[[BatchHeader], bool] | None
 ) -> Iterator[tuple[list[Record], int]]:
-    """The records of each complete batch, and the offset after it. Markers and aborted batches have none."""
+    """Yields the records of each complete batch, and the offset after the batch.
+
+    The list of records is empty for transaction markers, aborted batches, and batches that `is_wanted` rejects."""
     for position, end in complete_batches(data):
         if is_legacy(data, position):
             # Before Kafka 4.0, topics can have messages in the formats of older releases.

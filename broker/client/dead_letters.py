@@ -54,8 +54,8 @@ LETTERS_AT_ONCE = 200
 METADATA_BYTES_MAX = 4096
 # The fetch size for reading a dead letter's original record. It is small, because each fetch is for one record.
 ORIGINAL_BYTES = 64 * 1024
-# How long the broker keeps the offsets with a redrive's progress. If they expired before the dead letters, those would
-# be written back twice.
+# The retention of the committed offsets that store a redrive's progress. They must outlive the dead letters, or a later
+# redrive would write the same letters back again.
 PROGRESS_RETENTION_MS = 10 * 365 * 24 * 3600 * 1000
 
 
@@ -121,10 +121,11 @@ class _Position:
 
 @dataclass(slots=True)
 class Interrupted:
-    """Counts of the dead letters that an interrupted redrive was writing back.
+    """Counts of the dead letters that an interrupted redrive was writing back to their topics.
 
-    `written` of the `pending` ones were found in their topic. `unknown` ones were not found, but the topic has deleted
-    records since. They are written again, and may be duplicates."""
+    `pending` counts all of them, and `written` those that were then found in their topic. `unknown` counts those that
+    were not found, but may have been written and since deleted from the topic. These are written again, so they may be
+    duplicates."""
 
     pending: int = 0
     written: int = 0
@@ -133,7 +134,9 @@ class Interrupted:
 
 @dataclass(slots=True)
 class Outcome:
-    """The result of giving letters back. `refused` has the letters that stay in the queue, with the reason."""
+    """The result of writing dead letters back to their topics.
+
+    `returned` counts the letters that are back. `refused` has the other letters, each with the reason."""
 
     returned: int = 0
     refused: list[tuple[DeadLetter, str]] = field(default_factory=list)
@@ -162,7 +165,8 @@ class DeadLetterQueue:
     def letters(self, until_s: float = math.inf) -> Iterator[DeadLetter]:
         """Yields the dead letters that were not written back yet, up to the present end of the queue.
 
-        Stops early at the monotonic time `until_s`, because a queue can have millions of letters of other groups."""
+        Stops early at the monotonic time `until_s`. The search can take long, because it also reads the letters of
+        other groups, and a queue can have millions of them."""
         starts = first_offsets(self._client, self._partitions)
         ends = end_offsets(self._client, self._partitions)
         for queue in self._partitions:
@@ -184,8 +188,8 @@ class DeadLetterQueue:
     def with_key(self, letters: Iterable[DeadLetter], key: bytes) -> Iterator[DeadLetter]:
         """The dead letters whose original record has this key.
 
-        The original is read from its topic, because a letter only has the key if the group copies records into
-        letters."""
+        The key is read from the original record in its topic. A dead letter itself only has the key if the share group
+        is configured to copy the records into its dead letters."""
         for together in _grouped(letters):
             source = together[0].source
             records = {} if self.problem(source) else self._records(source, together)
@@ -194,7 +198,7 @@ class DeadLetterQueue:
                     yield letter
 
     def problem(self, source: TopicPartition) -> str | None:
-        """Why no letter goes back to this partition, or None."""
+        """The reason why dead letters cannot be written back to the partition `source`, or None if they can."""
         topic, index = source
         try:
             # Check that the topic exists, because producing to a deleted topic could create it again.
@@ -205,7 +209,9 @@ class DeadLetterQueue:
         return None if topic in self._read_topics else f"{self._group} has no offsets for topic {topic}"
 
     def give_back(self, letters: Iterable[DeadLetter], on_returned: Callable[[int], None]) -> Outcome:
-        """Write letters into their topics. `on_returned` gets the number of letters after each step."""
+        """Write the records of these dead letters back to their original topics, in steps.
+
+        After each step, `on_returned` is called with the number of letters that this step has written back."""
         outcome = Outcome()
         for together in _grouped(letters):
             before = outcome.returned
@@ -225,8 +231,8 @@ class DeadLetterQueue:
             return
         self._require_no_other_run(queue)
         position = self._positions[queue]
-        # A second dead letter for the same record is marked as done without a write. This is safe after an
-        # interruption, because the first letter stays open until it is written.
+        # A second dead letter for the same record is marked as done without a write. An interruption cannot lose the
+        # record, because the first letter is only marked as done once it has been written back.
         repeated = _repeated(letters, records)
         position.done |= repeated
         outcome.returned += len(repeated)
@@ -242,7 +248,9 @@ class DeadLetterQueue:
         outcome.refused += [(letter, refused[letter.number]) for letter in letters if letter.number in refused]
 
     def _write(self, source: TopicPartition, records: Mapping[int, Record]) -> Mapping[int, str]:
-        """Returns why records were refused, by the number of their letter."""
+        """Produce `records` to the partition `source`. Returns the reason for each record that was refused.
+
+        `records` and the result are keyed by the offset of the dead letter."""
         producer = self._producers.get(source[0])
         if producer is None:
             producer = self._producers[source[0]] = Producer(self._client, source[0], compresses_too_large=True)
@@ -272,9 +280,9 @@ class DeadLetterQueue:
         return found
 
     def _originals(self, source: TopicPartition, offsets: Collection[int]) -> dict[int, Record]:
-        """Read the original records at `offsets`, as far as they exist.
+        """Read the records at `offsets` from the partition `source`. Records that no longer exist are left out.
 
-        Dead letters may lack their content or headers."""
+        The originals are needed because a dead letter may lack the record's content or headers."""
         found: dict[int, Record] = {}
         first = first_offsets(self._client, [source])[source]
         end = end_offsets(self._client, [source])[source]
@@ -290,7 +298,7 @@ class DeadLetterQueue:
     # --- progress ----------------------------------------------------------------------------------------------
 
     def _settle(self, queue: TopicPartition, position: _Position) -> None:
-        """The last run was interrupted. Find out which of its letters were written."""
+        """Find out which pending dead letters an interrupted redrive has written back, and mark these as done."""
         names = {f"{queue[0]}-{queue[1]}@{number}".encode(): number for number in position.pending}
         written: set[int] = set()
         try:
@@ -370,7 +378,8 @@ def has_redrive_progress(client: Client, group: str) -> bool:
 
 def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter | None:
     """Parse a dead letter. None if the record is no dead letter of this group."""
-    # The record's original headers may have the same names as the dead letter's. They come first, so the letter's win.
+    # The original record may have had headers with the same names as those that describe the dead letter. The
+    # original's headers come first, so the dead letter's own headers overwrite them in this dict.
     values = {key.removeprefix(HEADER_PREFIX): value or b"" for key, value in record.headers if _is_own(key)}
     try:
         if values["group"].decode() != group:
@@ -391,8 +400,8 @@ def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter |
 def _is_letter_for(letter: Record, timestamp: int) -> bool:
     """Whether a record with this timestamp can be the original of the dead letter, and not a later record.
 
-    It must be no newer than the letter, or have the timestamp that the letter names, as a producer's clock may be
-    ahead."""
+    The original is normally no newer than its dead letter. It can seem newer if its producer's clock was ahead, so a
+    record also matches if its timestamp equals the one in the letter's header."""
     return timestamp <= letter.timestamp or (f"{HEADER_PREFIX}timestamp", b"%d" % timestamp) in letter.headers
 
 
@@ -410,9 +419,10 @@ def _delays_all(client: Client, group: str) -> bool:
 
 
 def _headers(record: Record, letter: DeadLetter, group_delays_all: bool) -> list[Header]:
-    """The headers for a record that is given back: those of the original, and where the record comes from.
+    """The headers for a record that is written back to its topic.
 
-    Any delivery delay is set to 0, because the record has already waited once."""
+    These are the original's headers, plus the number of redrives and the position of the dead letter. Any delivery
+    delay is set to 0, because the record has already waited once."""
     counts = [int(value) for key, value in record.headers if key == COUNT_HEADER and value and value.isdigit()]
     kept = [
         (key, value) for key, value in record.headers if not _is_own(key) and key not in (COUNT_HEADER, FROM_HEADER)
@@ -437,7 +447,7 @@ def _grouped(letters: Iterable[DeadLetter]) -> Iterator[list[DeadLetter]]:
 
 
 def _encoded_set(numbers: Collection[int], start: int) -> str:
-    """A compressed bitmap. Bit 0 is `start`."""
+    """Encode a set of offsets as a compressed bitmap in base64. Bit 0 stands for the offset `start`."""
     bits = bytearray((max(numbers) - start) // 8 + 1)
     for number in numbers:
         bits[(number - start) // 8] |= 1 << (number - start) % 8

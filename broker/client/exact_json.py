@@ -42,7 +42,10 @@ def write_exactly(value: Any, separators: tuple[str, str] = (", ", ": ")) -> str
 
 
 def _text(value: Any, separators: tuple[str, str]) -> str:
-    """The JSON text of a value. It needs no recursion, so that all JSON that could be read can be written."""
+    """The JSON text of a value.
+
+    Values that have exact numbers, or are nested too deeply for `json`, are encoded by a loop without recursion. So any
+    value that could be parsed can also be written."""
     encode = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=separators).encode
     if not _has_exact_number(value):
         with suppress(RecursionError):

@@ -63,7 +63,7 @@ NEWER_PROTOCOLS = (
 
 
 def members_of(group: Any, protocol: str) -> list[Member]:
-    """The members of a group in a response of NEWER_PROTOCOLS."""
+    """The members of `group`, as ConsumerGroupDescribe, ShareGroupDescribe or StreamsGroupDescribe returned it."""
     return [
         Member(
             each.member_id,

@@ -1,6 +1,7 @@
-"""Mirrors: the commands that a node accepts, what it answers, and how they are sent.
+"""The commands that manage mirrors, their results, and the functions that send them to a node.
 
-Both are JSON in the private API Mirrors (protocol/messages/internal.py). States have the names of KIP-1279.
+A mirror copies topics from one cluster to another. Commands and results are sent as JSON in Millstream's private API
+Mirrors (protocol/messages/internal.py). The states of mirrored topics have the names of KIP-1279.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from millstream.protocol.messages.internal import MirrorsRequest, MirrorsRespons
 
 # The state of a mirrored topic that has become an ordinary topic.
 STOPPED = "STOPPED"
-# Shown in place of MIRRORING for a partition that does not advance, although records wait or may wait.
+# The state shown in place of MIRRORING if nothing is copied to a partition, although the source has more records or may
+# have more.
 STALLED = "STALLED"
 # The kind of `Skipped` for records that the source got after their mirrored topic was promoted.
 LATE = "late records"
@@ -80,9 +82,9 @@ class ChangeTopics(msgspec.Struct, tag="change"):
 
 
 class SyncMirror(msgspec.Struct, tag="sync"):
-    """Copy groups and everything else that is not records now, instead of at the next refresh.
+    """Copy the mirror's groups and other metadata now, instead of at the next periodic refresh.
 
-    `with_topics`: also look for new topics at the source, and say which records are still missing."""
+    `with_topics`: also look for new topics at the source, and report which records have not been copied yet."""
 
     name: str
     with_topics: bool = True
@@ -98,13 +100,13 @@ class DeleteMirror(msgspec.Struct, tag="delete"):
 
 
 class DescribeMirrors(msgspec.Struct, tag="describe"):
-    """Ask for the status of the mirror `name`, or of all if it is empty.
+    """Ask for the status of the mirror `name`, or of all mirrors if `name` is empty.
 
     With `of_node`, the answer has only what the asked node knows itself. Nodes use this to ask each other.
 
-    With `rows_max`, the answer has `totals`, and lists at most that many partitions of each mirror, after leaving out
-    the first `skip`. Failed topics come first. With `topics`, a node lists only the partitions of those topics, and
-    adds totals."""
+    `skip` and `rows_max` select one page of each mirror's partitions: at most `rows_max`, after the first `skip`.
+    Failed topics come first. With `topics`, a node lists only the partitions of those topics. With `rows_max` or
+    `topics`, the answer also has `totals`."""
 
     name: str = ""
     of_node: bool = False
@@ -135,7 +137,7 @@ class PartitionStatus(msgspec.Struct, omit_defaults=True):
     state: str
     # The node that copies it. -1 if none does.
     node_id: int = -1
-    # The end of the mirrored partition, and that of the source when it last answered.
+    # The end offset of the copy, and the end offset that the source partition last reported.
     end_offset: int = -1
     source_end_offset: int = -1
     lag: int | None = None
@@ -170,7 +172,8 @@ class Skipped(msgspec.Struct):
 class Totals(msgspec.Struct, omit_defaults=True):
     """The totals of all partitions of a mirror.
 
-    `states` counts the topics in each state. The others are as in `PartitionStatus`."""
+    `states` counts the topics in each state. `lag` and `lost_records` are sums over the partitions, and `behind_ms` is
+    the maximum."""
 
     topics: int = 0
     partitions: int = 0
@@ -201,9 +204,10 @@ class MirrorStatus(msgspec.Struct, omit_defaults=True):
     settings: dict[str, str] = {}
     skipped: list[Skipped] = []
     topics: list[TopicStatus] = []
-    # The totals, if they were asked for. See `DescribeMirrors`.
+    # Only set if the `DescribeMirrors` command had `rows_max` or `topics`.
     totals: Totals | None = None
-    # Only between nodes, for an outgoing mirror: the high watermarks of the partitions that the node leads, by topic.
+    # The high watermarks of the partitions that the answering node leads, by topic and partition. Only set in answers
+    # to other nodes, for a mirror that copies from this cluster to another.
     ends: dict[str, dict[int, int]] = {}
 
 
@@ -220,7 +224,8 @@ class Outcome(msgspec.Struct, omit_defaults=True):
     # source got after the promotion.
     differences: list[str] = []
     late: list[Skipped] = []
-    # For `copy-late`: how many records were appended, and whether the command must be repeated for more.
+    # The result of `copy-late`, which appends the records that the source got after the promotion: how many records
+    # were appended, and whether the command must be repeated for more.
     appended: int = 0
     has_more: bool = False
 
@@ -264,9 +269,9 @@ def incoming_mirrors(client: Client, question: DescribeMirrors) -> list[MirrorSt
 
 
 def mirrored_topics(client: Client) -> dict[str, str] | None:
-    """Maps each topic that this cluster is mirroring to the id of its source cluster.
+    """Maps each topic that is being mirrored into this cluster to the id of its source cluster.
 
-    None if the login may not see its mirrors."""
+    None if the client's user is not authorized to describe mirrors."""
     mirrors = incoming_mirrors(client, DescribeMirrors())
     if mirrors is None:
         return None
@@ -276,7 +281,9 @@ def mirrored_topics(client: Client) -> dict[str, str] | None:
 
 
 def sent_topics(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
-    """The topics that these mirrors write at another cluster, by their names there."""
+    """The topics that these mirrors write to when they copy from the cluster `cluster_id` to another cluster.
+
+    The names are those in the target cluster. Each mirror's internal topic for offsets is included."""
     found = set()
     for mirror in mirrors:
         if mirror.settings.get("mirror.direction") == "out" and mirror.source_cluster_id == cluster_id:
@@ -287,7 +294,9 @@ def sent_topics(mirrors: Iterable[MirrorStatus], cluster_id: str) -> set[str]:
 
 
 def promoted_ends(topics: Iterable[TopicStatus]) -> dict[tuple[str, int], int]:
-    """The end offsets at which mirrored topics became ordinary topics. A partition that was added later ended at 0."""
+    """The end offset that each partition had when its mirrored topic became an ordinary topic.
+
+    The result has 0 for a partition that was added to the topic later."""
     stopped = [topic for topic in topics if topic.state == STOPPED]
     return {(topic.name, each.partition): max(0, each.end_offset) for topic in stopped for each in topic.partitions}
 

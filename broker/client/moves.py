@@ -1,6 +1,6 @@
-"""Moves of partitions between nodes, and the settings that limit their speed.
+"""Moves of partitions between nodes, and the replication throttles that limit their speed.
 
-These are the settings of KIP-73: topics name the limited replicas, and brokers have the rates.
+As in KIP-73, topic settings list the throttled replicas, and broker settings have the rates.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ class Move:
 
 
 def moves_to(after: Assignments, before: Assignments, sizes: Mapping[TopicPartition, int]) -> list[Move]:
-    """The moves that lead to the assignments `after`.
+    """One move for each partition in `after`, from its replicas in `before` to its replicas in `after`.
 
-    `before` also has partitions that do not move. `sizes` are those of single replicas."""
+    `before` may also have partitions that do not move. `sizes` has the bytes of one replica of each partition."""
     moves = []
     for key, replicas in after.items():
         move = Move(*key, before[key], replicas)

@@ -91,14 +91,15 @@ def end_offsets(
 
 def offsets_at(client: Client, partitions: Sequence[TopicPartition], time_ms: int) -> dict[TopicPartition, int]:
     """The offset of the first record in each partition at or after a time. If all are older, the end offset."""
-    # Read the end offsets before the search. A later end could skip records that arrived after the search.
+    # Read the end offsets before the search by time. If they were read afterwards, a record that arrives between the
+    # two requests would be before the returned end offset, and so be skipped.
     end = end_offsets(client, partitions)
     found = _offsets_by_time(client, partitions, time_ms)
     return {one: found_or_end(offset, end[one]) for one, offset in found.items()}
 
 
 def found_or_end(found: int, end: int) -> int:
-    """The offset that a time stands for. `found` is the answer of ListOffsets, which is -1 if all records are older."""
+    """The offset that ListOffsets has `found` for a timestamp, or `end` if it found none (-1)."""
     return end if found < 0 else found
 
 
@@ -125,11 +126,13 @@ def _offsets_by_time(
 def committed_end(client: Client, partition: TopicPartition) -> int:
     """Wait until all records that the partition's leader has now are committed, and return the end offset.
 
-    LATEST alone leaves out records that wait for replicas. Raises KafkaError if this takes too long."""
+    Without this wait, ListOffsets returns the high watermark, which leaves out records that are not replicated yet.
+    Raises KafkaError if the wait takes too long."""
     log_ends: list[int] = []
 
     def check_end() -> int:
-        # Ask for the log end at each attempt, and wait for the lowest one, because a new leader may have a shorter log.
+        # Wait until the high watermark reaches the lowest log end offset seen so far. The log end is requested again in
+        # each attempt, because a new leader may have a shorter log.
         log_ends.append(_log_end(client, partition))
         end_offset = list_offsets(client, [partition], LATEST)[partition].offset
         if end_offset < min(log_ends):
@@ -233,7 +236,7 @@ def commit_each(
     member_id: str = "",
     retention_ms: int | None = None,
 ) -> None:
-    """As `commit_offsets`, with the epoch and the text of each offset."""
+    """Like `commit_offsets`, but each offset has its own leader epoch and metadata."""
     topics: dict[str, OffsetCommitRequestTopic] = {}
     for (topic, partition), committed in offsets.items():
         entry = topics.setdefault(topic, OffsetCommitRequestTopic(name=topic))

@@ -16,10 +16,10 @@ Assignments = Mapping[TopicPartition, Sequence[int]]
 
 
 class Plan:
-    """The replicas of all partitions, and how they change. `racks` has all nodes that may get new replicas.
+    """The current replica assignment of all partitions, and the planned changes to it.
 
-    `machines` has the machines of nodes that share one. Two replicas of a partition are only on the same machine if
-    there is no other."""
+    `racks` maps each node that may get new replicas to its rack. `machines` maps nodes that share a machine to that
+    machine. Two replicas of a partition are only put on the same machine if no other machine is available."""
 
     def __init__(
         self,
@@ -35,7 +35,7 @@ class Plan:
         self._leader_counts = Counter(node for replicas in assignments.values() for node in replicas[:1])
 
     def nodes_with(self, node: int) -> set[int]:
-        """This node, and the others on its machine. They stop together."""
+        """The ids of `node` and of all other nodes on the same machine, which fail together with it."""
         machine = self._machines.get(node)
         return {node, *(each for each, its_machine in self._machines.items() if its_machine == machine)}
 
@@ -71,7 +71,10 @@ class Plan:
             pass
 
     def _move_some(self, counts: Counter[int], change: Callable[[list[int], int, int], list[int] | None]) -> bool:
-        """Change partitions so that a node with a high count gives some to a node with a low count."""
+        """Move some replicas or preferred leaders from a node that has many to a node that has few.
+
+        `counts` has their number on each node. `change(replicas, source, target)` returns a partition's new replicas,
+        or None if it cannot make this move. Returns whether anything was moved."""
         average = sum(counts[node] for node in self._racks) // max(len(self._racks), 1)
         for source, target in self._uneven_pairs(counts):
             changed = {
@@ -95,7 +98,7 @@ class Plan:
     def _replaced(self, replicas: list[int], source: int, target: int) -> list[int] | None:
         """The replicas with `target` in place of `source`.
 
-        None if it has a replica already, or if fewer racks or machines would be used."""
+        None if `target` already has a replica, or if the partition would span fewer racks or machines."""
         changed = [target if node == source else node for node in replicas]
         if target in replicas or len(self._racks_of(changed)) < len(self._racks_of(replicas)):
             return None

@@ -141,9 +141,10 @@ class Producer:
             raise RecordsRefused(dict(sorted(refused.items())))
 
     def write_all(self, additions: Iterable[Callable[[], None]]) -> dict[int, str]:
-        """Send many records. `additions` are calls of `add`. Returns why some were refused, by their numbers.
+        """Add many records, and flush. Each of `additions` is a function that calls `add` for one record.
 
-        Raises what `add` and `flush` raise, except for RecordsRefused."""
+        Returns the reason for each refused record, keyed by the `number` passed to `add`. Raises what `add` and `flush`
+        raise, except for RecordsRefused."""
         refused: dict[int, str] = {}
         for step in chain(additions, [self.flush]):
             try:
@@ -153,7 +154,7 @@ class Producer:
         return refused
 
     def unacknowledged(self) -> list[int]:
-        """The numbers of the records that may be missing after `flush` has failed."""
+        """The records that may be unwritten after `flush` has failed, each as the `number` passed to `add`."""
         return [each.number for collected in self._collected.values() for each in collected]
 
     def _partition_of(self, key: bytes | None) -> int:

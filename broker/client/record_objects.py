@@ -23,11 +23,13 @@ Decode = Callable[[Record, Literal["key", "value"]], Decoded | None]
 
 
 def no_schema(record: Record, side: str) -> None:
-    """The decoder without a schema registry."""
+    """The `Decode` function to use if there is no schema registry. It decodes nothing and returns None."""
 
 
 def record_line(topic: str, partition: int, record: Record, decode: Decode) -> str:
-    """The JSON of `record_object` with its topic and partition. Numbers in data with a schema keep their digits."""
+    """A record as one line of JSON: its topic, its partition and the fields of `record_object`.
+
+    Numbers in keys and values with a schema are written with all their digits, without rounding to a float."""
     fields = {"topic": topic, "partition": partition, **record_object(record, decode)}
     has_schema = "value_schema" in fields or "key_schema" in fields
     return write_exactly(fields) if has_schema else json.dumps(fields, ensure_ascii=False)
@@ -36,8 +38,9 @@ def record_line(topic: str, partition: int, record: Record, decode: Decode) -> s
 def record_object(record: Record, decode: Decode = no_schema) -> dict[str, Any]:
     """A record as a JSON object. Bytes that are not UTF-8 are encoded in base64, in `key_base64` or `value_base64`.
 
-    Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema.
-    `key_is_encoded_null` or `value_is_encoded_null` tells a null of the schema from missing data."""
+    Data with a schema is JSON instead of text, and `key_schema` or `value_schema` has the id of the schema. If such
+    data decodes to null, `key_is_encoded_null` or `value_is_encoded_null` is set. This distinguishes it from a record
+    that has no key or no value."""
     fields: dict[str, Any] = {"offset": record.offset, "timestamp": record.timestamp}
     fields |= _decoded_fields("key", decode(record, "key")) or _plain_field("key", record.key)
     fields |= _decoded_fields("value", decode(record, "value")) or _plain_field("value", record.value)

@@ -24,7 +24,7 @@ class RegistryRefused(ClientError):
 
     @property
     def is_failure(self) -> bool:
-        """Whether this is a server error (5xx), so that another node of the registry may succeed."""
+        """Whether this is a server error (5xx). The same request may then succeed later, or at another node."""
         return str(self.code).startswith("5")
 
 
@@ -35,7 +35,7 @@ class RegistryClient:
     certificate authorities. Redirects are not followed, because they could send the password elsewhere."""
 
     def __init__(self, url: str, *, timeout_s: float, tls: ssl.SSLContext | None, login: str = "") -> None:
-        """`login` is USER:PASSWORD. Raises ClientError if this is no address."""
+        """`login` is USER:PASSWORD. Raises ClientError if `url` is not a valid http or https address."""
         try:
             parts = urlsplit(url if "://" in url else f"http://{url}")
             host, port = parts.hostname, parts.port
@@ -55,12 +55,12 @@ class RegistryClient:
         self.address = f"{parts.scheme}://{host}" + (f":{port}" if port else "")
 
     def get(self, path: str) -> Any:
-        """The response to a path with its query. None if the registry does not have it. Raises ClientError."""
+        """GET `path`, which may include a query string. Returns the same as `ask`. Raises ClientError."""
         return self.ask("GET", path)
 
     def ask(self, method: str, path: str, body: Any = None) -> Any:
-        """The response as JSON, or None if the registry does not have this. Raises ClientError."""
-        # Imported late: most commands and nodes that import this module never ask a registry.
+        """Send a request. Returns the parsed JSON, or None if the registry answers "not found". Raises ClientError."""
+        # Imported here to keep the start fast: most programs that import this module never contact a registry.
         from millstream.broker.blocking_http import FAILURES, HttpClient, reason_of
 
         client = HttpClient(timeout_s=self._timeout_s, connect_timeout_s=CONNECT_TIMEOUT_S, tls=self._tls)
@@ -81,8 +81,8 @@ def read_answer(status: int, content: bytes, address: str) -> Any:
         found = json.loads(content)
     except ValueError:
         found = None
-    # A 404 only means "not found" if it has the registry's error code. A proxy also answers 404 while the registry
-    # restarts.
+    # A 404 only means "not found" if its body has the registry's error code. A 404 without it may come from a proxy
+    # while the registry restarts, and is raised as an error below.
     if status == HTTPStatus.NOT_FOUND and isinstance(found, dict) and found.keys() & {"error_code", "code"}:
         return None
     if status == HTTPStatus.OK and found is not None:

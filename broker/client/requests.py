@@ -21,7 +21,9 @@ def produce_request(
     transactional_id: str | None = None,
     topic_ids: Mapping[str, bytes] | None = None,
 ) -> ProduceRequest:
-    """`batches` has the encoded records by topic and partition. From version 13 on, a request needs `topic_ids`."""
+    """Build a Produce request from the encoded records of each partition.
+
+    `topic_ids` is required if the request is sent in version 13 or later."""
     topics: dict[str, TopicProduceData] = {}
     for (topic, index), records in batches.items():
         if topic not in topics:

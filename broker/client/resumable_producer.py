@@ -1,7 +1,8 @@
-"""Writes a fixed list of records once, even if several programs do it at the same time, or one stops halfway.
+"""Writes a fixed list of records exactly once, even if several programs write it concurrently, or one stops halfway.
 
-All of them use the same producer id, and the sequence of a record is its place in the list of its partition. A leader
-only appends the batch with the next sequence. It confirms or refuses the others without appending them.
+All programs use the same producer id, and a record's sequence number is its index in the list of its partition. A
+leader only appends the batch with the next expected sequence number. So if another program has already written a batch,
+the leader confirms or refuses it without appending it again.
 """
 
 from __future__ import annotations
@@ -20,14 +21,14 @@ from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch
 
 BATCH_BYTES_MAX = 1024 * 1024
-# The share of a batch's size limit that records may fill. The rest is for its header, and for a broker that compresses
-# it.
+# The fraction of a batch's size limit that records may fill. The rest is a margin for the batch header, and for growth
+# of the batch if the broker compresses it.
 BATCH_FILL = 0.9
 HEADER_OVERHEAD_BYTES = 10
 
 _OTHER_SEQUENCE = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
 
-# How many records each producer has written to a partition, by its id.
+# The number of records that each producer has written to one partition, by producer id.
 Counts = dict[int, int]
 
 
@@ -39,9 +40,10 @@ def write_once(
     written: Mapping[int, int],
     message_bytes_max: int,
 ) -> bool:
-    """Write the records of each partition, after the number that it has in `written`. Returns whether any were sent.
+    """Write the records of each partition that are not written yet. Returns whether any were sent.
 
-    Each leader gets one request for all its partitions, with up to a megabyte for each."""
+    `written` says how many records of each partition to skip, because they are already in the log. Each leader gets one
+    request at a time for all its partitions, with up to a megabyte per partition."""
     counts = {index: written.get(index, 0) for index in records}
     batch_bytes = int(min(message_bytes_max, BATCH_BYTES_MAX) * BATCH_FILL) - RECORD_BATCH_HEADER_SIZE
     has_sent = False
@@ -59,7 +61,9 @@ def size_of(record: Record) -> int:
 
 
 def next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Record]:
-    """The records from `start` on that fit in `bytes_max`, and at least one. Their offsets count from 0."""
+    """The records from index `start` on that fit in `bytes_max`, but at least one record.
+
+    The result has copies with the offsets 0, 1, 2 and so on, as a new batch needs them."""
     batch: list[Record] = []
     size = 0
     for position in range(start, len(records)):
@@ -74,7 +78,9 @@ def next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Re
 def _send(
     client: Client, topic: str, producer_id: int, batches: dict[int, list[Record]], counts: dict[int, int]
 ) -> None:
-    """Send one batch to each partition. Removes those that are settled from `batches`, and advances `counts`."""
+    """Send one batch to each partition, and update `counts`, the number of records written to each partition.
+
+    A batch is removed from `batches` once its partition's count has been updated, so that a retry does not send it."""
     for connection, led in client.by_leader([(topic, index) for index in batches]):
         encoded = {
             (topic, index): build_batch(

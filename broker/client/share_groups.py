@@ -39,12 +39,13 @@ class ShareOffset:
 
     start: int | None
     lag: int | None
-    # Records that the group has given up, but whose dead letters are not written yet, and why. Other brokers do not
-    # report them.
+    # The number of records that the group has given up on, but whose dead letters are not written yet. `problem` says
+    # why they are not. Only Millstream brokers report these two fields.
     waiting_letters: int = 0
     problem: str = ""
-    # How many of the unfinished records are not due yet, are in work, and wait for their next attempt.
-    # `next_due_ms` is the Unix time at which the first delayed one is due.
+    # Counts of unfinished records: `delayed` ones are not due for delivery yet, `in_work` ones are held by a consumer,
+    # and `retried` ones wait for their next delivery attempt. `next_due_ms` is the Unix time at which the first delayed
+    # record is due.
     delayed: int = 0
     in_work: int = 0
     retried: int = 0
@@ -58,14 +59,16 @@ class ShareOffset:
 
 @dataclass(frozen=True, slots=True)
 class Queue:
-    """A share group as a queue of jobs."""
+    """The state of a share group: whether delivery is paused, and how far it has read in each partition."""
 
     is_paused: bool
     partitions: dict[TopicPartition, ShareOffset]
 
 
 def queue_request(group: str) -> DescribeShareGroupOffsetsRequest:
-    """The request whose response `read_queue` parses. Send it to the group's coordinator."""
+    """Build the request for a share group's offsets and record counts in all its partitions.
+
+    Send it to the group's coordinator, and parse the response with `read_queue`."""
     return DescribeShareGroupOffsetsRequest(
         groups=[DescribeShareGroupOffsetsRequestGroup(group_id=group, topics=None)],
         unknown_tagged_fields=[(JOBS_TAG, b"")],
@@ -146,7 +149,9 @@ def share_positions(client: Client, group: str, topics: Collection[str]) -> dict
 
 
 def set_start_offsets(client: Client, group: str, offsets: Mapping[TopicPartition, int]) -> None:
-    """Set where a share group goes on. The group must not have members. It is created if it does not exist."""
+    """Set the offsets at which a share group continues to read.
+
+    The group must not have members. It is created if it does not exist."""
     topics: dict[str, AlterShareGroupOffsetsRequestTopic] = {}
     for (topic, index), offset in offsets.items():
         entry = topics.setdefault(topic, AlterShareGroupOffsetsRequestTopic(topic_name=topic))
@@ -163,7 +168,7 @@ def set_start_offsets(client: Client, group: str, offsets: Mapping[TopicPartitio
 
 
 def forget_topics(client: Client, group: str, topics: Sequence[str]) -> None:
-    """Delete what a share group without members has read of these topics."""
+    """Delete a share group's offsets for these topics. The group must not have members."""
     request = DeleteShareGroupOffsetsRequest(
         group_id=group, topics=[DeleteShareGroupOffsetsRequestTopic(topic_name=topic) for topic in topics]
     )

@@ -1,9 +1,10 @@
-"""Writes batches to many partitions of a cluster, in transactions. It uses the protocol of the first transactions
-(KIP-98), which all releases since Kafka 0.11 serve.
+"""Writes batches to many partitions of a cluster, in transactions.
 
-A new producer with the same transactional id ends the open transaction of the former one, and fences it. After an
-error, begin again with a new producer: nothing of the open transaction stays. But a batch that was certainly not
-written is no error: the transaction goes on without it.
+It uses the original transaction protocol (KIP-98), which all releases since Kafka 0.11 support.
+
+After an exception, the caller must start again with a new producer with the same transactional id. The new producer
+fences the old one and aborts its open transaction. A refused batch that was certainly not written raises no exception:
+the transaction continues without it.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ from millstream.protocol.records import Record, build_batch
 
 TRANSACTION_TIMEOUT_MS = 60_000
 TRANSACTION_TIMEOUT_MS_MIN = 2_000
-# Newer versions of these requests belong to the second generation of transactions (KIP-890), or are for brokers only.
+# The highest request versions that this producer sends. Later ones belong to the newer transaction protocol (KIP-890),
+# or are only for requests between brokers.
 PRODUCE_MAX_VERSION = 11
 ADD_PARTITIONS_MAX_VERSION = 3
 END_MAX_VERSION = 4
@@ -66,7 +68,9 @@ EncodeBatch = Callable[[int, int, int], tuple[bytes, int]]
 
 
 class BatchRefused(KafkaError):
-    """The leader of `partition` has refused a batch. `also` are the other refusals of the same attempt."""
+    """The leader of `partition` has refused a batch.
+
+    `also` has the errors of the other batches that were refused in the same attempt to send."""
 
     def __init__(self, code: ErrorCode, message: str, partition: TopicPartition) -> None:
         super().__init__(code, message)
@@ -110,7 +114,7 @@ class TransactionalProducer:
         self._producer_id, self._producer_epoch = client.retry(self._initialize, interval_s=RETRY_S)
 
     def add(self, partitions: Set[TopicPartition]) -> Written:
-        """Add partitions to the transaction. The result has those that cannot be written now."""
+        """Add partitions to the transaction. Those that cannot be added now are in `refused` of the result."""
         written = Written()
         if new := set(partitions) - self._added:
             # Leave out partitions without a reachable leader, because the transaction could not end until they have
@@ -242,9 +246,9 @@ class TransactionalProducer:
 def encode_records(
     records: list[Record], producer_id: int, producer_epoch: int, base_sequence: int
 ) -> tuple[bytes, int]:
-    """Encode records as a transactional batch.
+    """Encode records as a transactional batch. The offsets of the records must count from 0.
 
-    With `records` bound, this is an `EncodeBatch`. Their offsets must count from 0."""
+    `partial(encode_records, records)` is an `EncodeBatch`, as `TransactionalProducer.write` takes it."""
     data = build_batch(
         records,
         producer_id=producer_id,

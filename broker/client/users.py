@@ -79,7 +79,9 @@ def _upsertion(user: str, credential: Credential) -> ScramCredentialUpsertion:
 
 
 def is_password(client: Client, mechanism: str, user: str, password: str) -> bool | None:
-    """Whether the user can log in at the listener that the client uses. None if it does not offer this mechanism."""
+    """Check a password by logging in with it at the listener that the client uses.
+
+    Returns None if the password cannot be checked, because the listener does not offer this mechanism."""
     bootstrap = client.bootstrap
     if bootstrap.security is None or bootstrap.security.new_login is None:
         return None

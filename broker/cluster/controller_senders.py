@@ -1,14 +1,16 @@
 """How a broker without the controller role decides that a sender of Raft messages is one of its controllers.
 
-Kafka's brokers fetch the metadata log, so they need no permission for the controllers. Here the leader of the log
-connects to the broker, whose authorizer may not know its principal. The broker accepts the log all the same if two
-conditions hold:
+Kafka's brokers fetch the metadata log, so their ACLs need not allow the controllers anything. Here the leader of the
+metadata log connects to the broker, and the broker's authorizer may not allow the leader's principal. The broker still
+accepts the sender if two conditions hold:
 
 - The sender has the IP address at which this broker has reached a controller.
-- It has the principal with which this broker itself connects to controllers. Without logins and TLS, that is
-  User:ANONYMOUS. With TLS alone, no sender is accepted: the controllers may demand a certificate that it lacks.
+- The sender has the principal with which this broker itself connects to controllers. Without logins and TLS, that is
+  User:ANONYMOUS. With TLS but no login, no sender is accepted, because the controllers may demand a client certificate
+  that the sender lacks.
 
-Such a sender could also act as this broker at the controllers, unless a firewall or an ACL refuses its address there.
+This gives the sender little new power. With this broker's principal, it could already act as this broker at the
+controllers, unless a firewall or an ACL refuses its address there.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ logger = logging.getLogger(__name__)
 class ControllerSenders:
     """Recognises the controllers among the senders of Raft messages.
 
-    `reached` maps each host name that this node has connected to, to the IP address that it had."""
+    `reached` has the IP address of each host name that this node has connected to."""
 
     def __init__(
         self,
@@ -43,7 +45,9 @@ class ControllerSenders:
         self.refused = ""
 
     def include(self, session: Session) -> bool:
-        """Whether a sender that lacks the permission CLUSTER_ACTION counts as a controller."""
+        """Whether to accept a sender of Raft messages as a controller, although it lacks the permission CLUSTER_ACTION.
+
+        The sender must connect from a controller's IP address, and have one of this broker's own principals."""
         hosts = [self._reached[host] for host, _ in self._controllers() if host in self._reached]
         if not any(_is_same_machine(host, session.client_host) for host in hosts):
             return False

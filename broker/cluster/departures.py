@@ -20,8 +20,8 @@ from millstream.broker.network import PeerUnreachable
 # How long a Metadata or FindCoordinator response waits for a leader that does not answer its probe, counted from the
 # start of the probe. Electing another leader takes about 50 ms.
 CONFIRMATION_S = 0.3
-# The pause after a failed probe before the same broker is probed again. If only the link to that broker is cut,
-# responses to clients are thus delayed at most once in this time.
+# The pause after a failed probe before the same broker is probed again. A broker that only this node cannot reach is
+# never fenced, so its probes keep failing. The pause keeps them from delaying every response.
 NEXT_PROBE_S = 5.0
 
 
@@ -69,7 +69,7 @@ class Departures:
             await asyncio.wait([probe.task for probe in waiting], timeout=latest_s - now_s)
 
     def endpoints(self, listener_name: str) -> dict[int, tuple[str, int]]:
-        """(host, port) of the fenced brokers that are still listed."""
+        """The (host, port) of each recently fenced broker that Metadata responses should still list, by node id."""
         if not self._departed:
             return {}
         now_s, brokers = self._loop.time(), self._publisher.image.brokers

@@ -1,7 +1,7 @@
-"""Users and id of a cluster that does not exist yet, as with `kafka-storage format`.
+"""The initial users and the id of a cluster that does not exist yet, as `kafka-storage format` sets them.
 
-Without the users, nobody could log in to create the first one. They are in a file of the data directory, and the id is
-in another. The node that creates the cluster writes them into the metadata log. Later the files have no effect.
+Without initial users, nobody could log in to create a user. The users and the id are kept in two files in the data
+directory. The node that creates the cluster writes both into the metadata log. After that, the files have no effect.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Produce requests during a controlled shutdown.
 
 New requests wait until other brokers have taken over the leadership. Then this broker passes them on to the new
-leaders, until it closes the clients' connections. So producers get no error, after which most clients would wait
-100 ms before they send the records again.
+leaders, until it closes the clients' connections. This spares the producers an error. After an error, most clients
+would wait 100 ms before they send the records again.
 """
 
 from __future__ import annotations

@@ -33,8 +33,9 @@ class ClusterIdentity:
             config.data_directory,
             node_id=config.node_id,
             cluster_id=self.first_cluster_id,
-            # A dedicated controller gets its cluster id from the metadata log. It has no other data, so a cluster id
-            # without a log can then only mean that the log was lost.
+            # Only a standalone broker writes a cluster id to a new meta.properties at once. A dedicated controller
+            # waits for the id in the metadata log. It has no partitions that would show an earlier run, so it relies on
+            # this: a cluster id without a metadata log means that the log was lost.
             begins_cluster=stands_alone(config) and config.is_broker,
             make_uuid=make_uuid,
         )

@@ -1,13 +1,15 @@
 """Joining a cluster and its metadata quorum: a node sends its address and directory id to a controller.
 
-A node that is not a voter asks for the metadata log whenever it knows no leader. On its first start it only knows the
-controllers in its configuration, and a new leader may not know its address.
+A node that is not a voter sends such join requests whenever it knows no leader, so that it gets the metadata log. On
+its first start it only knows the controllers in its configuration, and a new leader may not know its address.
 
-A voter is identified by its node id and the directory that holds its votes (KIP-853). If the log has no directory id
-for this voter, the voter reports it to the leader. A voter that starts with an empty directory has lost its votes, so
-it neither votes nor starts elections. The leader makes it a learner, and a voter again once it has caught up. If it is
-restarted meanwhile, the file `waits-for-vote` in the data directory says that it still asks for its vote. A voter whose
-vote an operator took does not have the file, so it does not ask.
+A voter is identified by its node id and the id of the directory that stores its votes (KIP-853). If the metadata log
+has no directory id for this voter, the voter reports it to the leader.
+
+A voter that starts with an empty directory has lost its record of earlier votes, so it neither votes nor starts
+elections. The leader makes it a learner, which gets the log but does not vote, and a voter again once it has caught up.
+Until then, the file `waits-for-vote` in the data directory makes it keep asking to become a voter, also after a
+restart. A node that an operator removed from the voters does not have the file, so it does not ask.
 """
 
 from __future__ import annotations
@@ -38,8 +40,8 @@ TIMEOUT_MS = 2_000.0
 LEADER_WAIT_S = 5.0
 # The pause between two join requests. If a request was accepted, the leader's first message can arrive in this time.
 PAUSE_S = 0.5
-# A node stops asking to become a voter after this many accepted join requests. A voter with a new disk normally becomes
-# a voter again with the second request, and sees that in the metadata log a moment later.
+# A node that is still not a voter after this many accepted join requests stops asking to become one. Normally two
+# requests are enough for a voter with a new disk, and the metadata log shows the result a moment later.
 ANSWERS_WITHOUT_VOTE_MAX = 10
 # If this many join requests in a row are accepted but no leader appears, the controller cannot connect to this node.
 ANSWERS_WITHOUT_LEADER_MAX = 10
@@ -208,9 +210,10 @@ class QuorumJoiner:
             await self._await_vote()
 
     async def _await_vote(self) -> None:
-        """Wait until the log shows this node's vote, for PAUSE_S at most.
+        """Wait until the metadata log lists this node as a voter, for PAUSE_S at most.
 
-        The node must stop asking as soon as it has the vote. Otherwise, it would undo an operator's removal of it."""
+        From then on, the node must not ask to become a voter. Otherwise, it would be added again after an operator has
+        removed it from the voters."""
         with suppress(TimeoutError):
             async with asyncio.timeout(PAUSE_S):
                 while self._quorum.configuration.voters.get(self._node_id) != self._directory_id:
@@ -257,9 +260,10 @@ class QuorumJoiner:
 
 
 class MissingVote:
-    """Remembers in a file that this node should become a voter, and is not one yet.
+    """Remembers that this node should become a voter, and is not one yet. A file keeps this across restarts.
 
-    File errors are ignored: without the file, an operator has to add the voter (`millstream quorum add`)."""
+    File errors are ignored. At worst the node stops asking after a restart, and an operator has to add it to the voters
+    (`millstream quorum add`)."""
 
     def __init__(self, filesystem: Filesystem, directory: str) -> None:
         self._filesystem = filesystem
@@ -285,7 +289,8 @@ async def find_cluster(
 ) -> str:
     """Returns the id of the cluster to which these controllers belong, or "" if none of them knows a leader in time.
 
-    Used by a node that may join a running cluster, but must not help to begin one."""
+    Used by a node that has partitions but has lost its metadata log. It may join a running cluster, but must not help
+    to create a new one."""
     if not controllers:
         return ""
     asking = [asyncio.ensure_future(_ask_until_led(connector, address, node_id)) for address in controllers]

@@ -52,7 +52,7 @@ HEARTBEAT_VERSION = 1
 REGISTRATION_RETRY_S = 0.1
 # The longest pause after a refused registration. A restarted broker can be refused until its former session expires.
 REFUSED_RETRY_MAX_S = 1.0
-# The timeout of a registration is long enough for the election of a controller.
+# How long to wait for the answer to a registration. It is long enough for a controller to be elected meanwhile.
 REGISTRATION_TIMEOUT_MS = 5_000.0
 SHUTDOWN_TIMEOUT_S = 5.0
 # How long a controlled shutdown waits until this broker's image shows the new leaders of its partitions. If it does not
@@ -78,11 +78,14 @@ class ReplicaFiles(Protocol):
 class BrokerLifecycle:
     """Registers this broker, sends its heartbeats, and requests its controlled shutdown.
 
-    `on_joined` runs once, during the publication of the first image that shows this run of the broker unfenced.
+    `on_joined` runs once, during the publication of the first metadata image that shows this run of the broker
+    unfenced.
 
     `on_isolated(True)` is called when no controller has answered for one session timeout. By then the controller has
-    fenced this broker, or it cannot receive anything from it. `on_isolated(False)` is called when a controller answers
-    again and this broker is not fenced. `barrier` first brings the image up to date.
+    fenced this broker, or this broker receives nothing from the controller. `on_isolated(False)` is called when a
+    controller answers again and this broker is not fenced. Before that call, `barrier` is awaited: it returns when this
+    broker has applied all committed metadata changes.
+
     `lost` returns the nodes whose processes are known to have ended.
     """
 
@@ -128,10 +131,10 @@ class BrokerLifecycle:
         publisher.subscribe(self._on_image_change)
 
     def set_directory_state(self, metadata_offset: int, replica_files: ReplicaFiles) -> None:
-        """Store what the registration and the heartbeats report about the data directory, see `tagged_fields`.
+        """Store the state of the data directory, which the registration and the heartbeats report to the controller.
 
-        `metadata_offset` is where this node's metadata log ended at startup. The controller recognises an old backup by
-        it."""
+        `metadata_offset` is where this node's metadata log ended at startup. If it is too low, the controller knows
+        that the directory was restored from an old backup."""
         self._metadata_offset = metadata_offset
         self._replica_files = replica_files
 
@@ -247,8 +250,8 @@ class BrokerLifecycle:
     def _has_successors(self) -> bool:
         """Whether another active broker is still running, and so could take over leadership.
 
-        A shutdown does not wait otherwise: if a whole cluster stops, its last brokers have no controller to answer
-        them."""
+        If there is none, a shutdown does not wait for the controller. When a whole cluster stops, its last brokers have
+        no controller left to answer them."""
         return not self.other_active_brokers <= set(self._lost())
 
     # --- controller timeout --------------------------------------------------------------------------------------
@@ -348,8 +351,9 @@ class BrokerLifecycle:
             self._wait_log.finished(asyncio.get_running_loop().time())
             if not answer.error_code:
                 self._broker_epoch = answer.broker_epoch
-                # If this process registers again, it must report a metadata offset of at least this broker epoch. With
-                # a lower one, the controller would take its data directory for an old backup that may lack records.
+                # A broker epoch is an offset in the metadata log. If this process registers again, it must report a
+                # metadata offset of at least this epoch. With a lower offset, the controller would take its data
+                # directory for an old backup that may lack records.
                 self._metadata_offset = max(self._metadata_offset, answer.broker_epoch)
                 return
             if answer.error_code != refused_with:

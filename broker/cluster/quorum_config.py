@@ -40,7 +40,7 @@ def stands_alone(config: BrokerConfig) -> bool:
 
 
 def _is_this_machine(host: str) -> bool:
-    """Whether `host` is an address of this machine, which a socket can be bound to. Nothing is sent."""
+    """Whether `host` resolves to an address of this machine. This is tested by binding a socket to the address."""
     try:
         found = socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
     except OSError:

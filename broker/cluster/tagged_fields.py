@@ -60,7 +60,9 @@ def write_directory_state(
 
 
 def read_directory_state(request: BrokerRegistrationRequest) -> tuple[int, frozenset[tuple[bytes, int]]]:
-    """The metadata offset, UNKNOWN_OFFSET if the broker did not report it, and the incomplete partitions."""
+    """Returns where the broker's metadata log ended at startup, and the partitions that have lost records there.
+
+    The offset is UNKNOWN_OFFSET if the broker did not report it."""
     fields = dict(request.unknown_tagged_fields or ())
     offset = fields.get(METADATA_OFFSET_TAG, b"")
     partitions = memoryview(fields.get(INCOMPLETE_PARTITIONS_TAG, b""))
@@ -87,7 +89,8 @@ def read_unreachable_leaders(request: BrokerHeartbeatRequest) -> frozenset[int]:
 
 def write_replica_reports(request: BrokerHeartbeatRequest, reports: ReplicaReports) -> None:
     if reports:
-        # Sorted, so that all brokers report the same partitions first.
+        # Not all reports may fit. Sort them, so that all brokers report the same partitions first, and the controller
+        # can compare the replicas of these partitions.
         named = sorted(reports.items())[:REPLICA_REPORTS_MAX]
         packed = [
             _REPORT.pack(*key, each.state, each.leader_epoch, each.last_epoch, each.end_offset) for key, each in named

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from logging import Logger
 
-# The second line is logged after this pause. Each pause is twice as long as the one before, up to the longest.
+# The pauses between the log lines about one wait. The pause doubles after each line, up to the longest.
 FIRST_PAUSE_S = 1.0
 LONGEST_PAUSE_S = 60.0
 
 
 class WaitLog:
-    """Logs one wait. `what` names the awaited thing in the lines, for example "a controller"."""
+    """Logs that the node is waiting for something, and when the wait has ended.
+
+    `what` names the awaited thing in the log lines, for example "a controller"."""
 
     def __init__(self, logger: Logger, what: str) -> None:
         self._logger = logger

@@ -16,7 +16,9 @@ _OF_SETTINGS = {"ms": 1, "seconds": 1000, "minutes": 60_000, "hours": 3_600_000}
 
 
 def plain_number(text: str, unit: str) -> int | None:
-    """`text` as a whole number of `unit`: 604800000 for `7d` and "ms". None if it does not mean one."""
+    """Convert an amount to a whole number of `unit`: `7d` with the unit "ms" gives 604800000.
+
+    None if `text` is not an amount that can be converted to `unit`, or if the result is not a whole number."""
     found = _AMOUNT.fullmatch(text.strip().lower())
     if found is None:
         return None

@@ -303,7 +303,8 @@ def _resolve_listeners(values: dict[str, Any], static: Mapping[str, str]) -> lis
         # As in Kafka, a controller listener that the protocol map does not name uses PLAINTEXT.
         protocols.setdefault(name, "PLAINTEXT")
     if values["processes"] != "1":
-        # This process uses the first listener of each name. The others use the later ones, see `broker.processes.plan`.
+        # With several broker processes, a listener name can occur once for each process. This process uses the first
+        # entry of each name. `broker.processes.plan` gives the later entries to the other processes.
         for attribute in ("listeners", "advertised_listeners"):
             values[attribute] = first_of_each_name(values[attribute] or ())
     every = parse_listeners("listeners", values["listeners"], protocols)

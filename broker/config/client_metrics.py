@@ -68,7 +68,7 @@ def _refused_as(code: ErrorCode) -> Iterator[None]:
 
 
 def match_patterns(match: str) -> Mapping[str, re.Pattern[str]]:
-    """The patterns of the setting `match`, by property. Raises KafkaError INVALID_CONFIG."""
+    """Parse the setting `match` into one regular expression per client property. Raises KafkaError(INVALID_CONFIG)."""
     patterns = {}
     for item in match.split(",") if match.strip() else ():
         name, _, pattern = (part.strip() for part in item.partition("="))
@@ -82,7 +82,7 @@ def match_patterns(match: str) -> Mapping[str, re.Pattern[str]]:
 
 
 def describe_subscription(values: Mapping[str, str]) -> list[DescribedConfig]:
-    """All settings of a subscription. `values` are those that were set."""
+    """Describe all settings of a client metrics subscription. Those missing in `values` have their default."""
     described = []
     for name, definition in SUBSCRIPTION_DEFINITIONS.items():
         source = ConfigSource.CLIENT_METRICS if name in values else ConfigSource.DEFAULT

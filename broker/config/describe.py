@@ -122,11 +122,12 @@ def describe_cluster_default(config: BrokerConfig) -> list[DescribedConfig]:
 def broker_synonyms(config: BrokerConfig, name: str) -> list[Synonym]:
     """The synonyms of a broker setting in Kafka's order: by source, and within a source larger units last.
 
-    As in Kafka, the list starts with the setting itself. It is empty if only a larger unit is set.
+    As in Kafka, the list starts with the setting itself, and synonyms before it are dropped. For example, the list for
+    `log.retention.ms` is empty if only `log.retention.hours` is set.
     """
     own = DESCRIBED_DEFINITIONS[name]
-    # log.dirs takes its default from log.dir. Kafka does not list that as a synonym, only the same setting in other
-    # units.
+    # Kafka only lists a setting from `derived_from` as a synonym if it is the same setting in another unit. So the
+    # check of `unit` leaves out log.dir, from which log.dirs takes its default.
     definitions = [own, *(DESCRIBED_DEFINITIONS[key] for key, _ in own.derived_from if own.unit)]
     defaults = {each.name: each.default for each in definitions if each.default is not None}
     result = [

@@ -1,6 +1,6 @@
 """Broker settings that change at run time: which they are, how a change is checked, and the values in force.
 
-A change of one broker, or of all, is part of the cluster metadata. When a node applies it there, it calls
+Dynamic settings, for one broker or for all, are stored in the cluster metadata. When they change there, a node calls
 `DynamicConfig.update`, and then notifies the components that cache their settings (`Node._reconfigure`).
 """
 
@@ -28,9 +28,10 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 
 class DynamicConfig:
-    """The settings of the start, and the current ones, which include changes made at run time.
+    """Holds the static settings that the broker started with, and the current ones, which include dynamic changes.
 
-    Components that use dynamic settings get `current` as an argument and call it whenever they need a setting.
+    Components that use dynamic settings get the method `current` as an argument, and call it whenever they need a
+    setting.
     """
 
     def __init__(self, static: BrokerConfig) -> None:
@@ -69,9 +70,9 @@ def check_broker_changes(config: BrokerConfig, existing: Mapping[str, str], chan
 
 
 def is_stored_apart(name: str) -> bool:
-    """Whether this setting is stored apart from the other dynamic broker settings in the cluster metadata.
+    """Whether this dynamic broker setting is stored under a separate resource name in the cluster metadata.
 
-    Nodes of earlier releases would fail if they found it among the others."""
+    Nodes of earlier releases would fail if they found it under the broker's normal resource name."""
     if name.startswith(LISTENER_PREFIX):
         return not is_security_setting(name)
     return name in (DIRECTORY_RATE, "log.check.bytes.per.second", "log.check.interval.ms")

@@ -36,8 +36,9 @@ KNOWN_CONFIGS_MAX = 1000
 
 
 def overriding(name: str) -> Any:
-    """A setting of a group with the type, description and value of the broker setting `name`, unless the group sets
-    another value."""
+    """Declare a group setting that overrides the broker setting `name`.
+
+    It has the same type, description and valid values. A group that does not set it gets the broker's value."""
     of_broker = BROKER_DEFINITIONS[name]
     return setting(
         of_broker.type,
@@ -166,7 +167,7 @@ _NO_THREADS = "Has no effect: the assignment of a large group is always computed
 
 @dataclass(frozen=True, kw_only=True)
 class _WithoutEffect:
-    """Settings of Kafka's groups that are stored, so that scripts for Kafka work."""
+    """Group settings of Kafka that have no effect here. They are accepted and stored, so that Kafka scripts work."""
 
     consumer_assignor_offload_enable: bool = boolean(True, _NO_THREADS)
     share_assignor_offload_enable: bool = boolean(True, _NO_THREADS)

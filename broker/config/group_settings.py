@@ -11,7 +11,10 @@ from millstream.protocol.config_numbers import ConfigType
 
 
 def _limit(default: int, which: str, name: str, *, kafkas: int | None = None, minimum: int = 1, unit: str = "") -> Any:
-    """A limit for a setting of single groups, see group_configs.py."""
+    """Declare a broker setting with the minimum or maximum that a group may choose for its setting `name`.
+
+    `which` is the word for this limit in the description, such as "shortest". `kafkas` is Kafka's default, if it
+    differs."""
     note = "" if kafkas is None else f" Kafka's default is {kafkas}."
     return integer(default, f"The {which} {name} that a group may set.{note}", unit=unit, minimum=minimum)
 

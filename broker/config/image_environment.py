@@ -10,7 +10,7 @@ Most variables name a setting of Kafka (sources.py). The start scripts of these 
 | KAFKA_SSL_TRUSTSTORE_CREDENTIALS | the same |
 | KAFKA_OPTS=-Djava.security.auth.login.config=FILE | a JAAS file with the users of SASL listeners |
 | KAFKA_CLIENT_USERS, KAFKA_CLIENT_PASSWORDS | Bitnami: users that may log in, separated by commas |
-| KAFKA_INTER_BROKER_USER, KAFKA_CONTROLLER_USER, ..._PASSWORD | Bitnami: with what nodes log in to each other |
+| KAFKA_INTER_BROKER_USER, KAFKA_CONTROLLER_USER, ..._PASSWORD | Bitnami: the logins that nodes use with each other |
 | KAFKA_TLS_TYPE, KAFKA_CERTIFICATE_PASSWORD, KAFKA_TLS_TRUSTSTORE_FILE | Bitnami: the certificates in config/certs |
 | KAFKA_TLS_CLIENT_AUTH, KAFKA_TLS_<LISTENER>_CLIENT_AUTH | Bitnami: whether clients need a certificate |
 | any of Bitnami's with _FILE at its end | the value is in this file |
@@ -63,7 +63,7 @@ _BITNAMI_VARIABLES = (
 
 
 def without_own_variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """The environment without the variables of this module, which name no setting."""
+    """The environment without the variables that this module interprets, because they are not names of settings."""
     own = {
         *_CLUSTER_IDS,
         "KAFKA_OPTS",
@@ -86,19 +86,20 @@ def cluster_id_of(environ: Mapping[str, str]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class ImageSettings:
-    """What the variables of an image configure.
+    """The configuration derived from the special environment variables of other Kafka container images.
 
-    `settings` are by Kafka's name. `scram_users` has the passwords of the users that the new cluster should have, by
-    name."""
+    `settings` is keyed by Kafka's setting names. `scram_users` maps each user that a new cluster should have to the
+    password."""
 
     settings: dict[str, str] = field(default_factory=dict, repr=False)
     scram_users: dict[str, str] = field(default_factory=dict, repr=False)
 
 
 def settings_of_image(environ: Mapping[str, str], configured: Mapping[str, str]) -> ImageSettings:
-    """Derive the settings that are missing in `configured`, which has those of the file and the environment.
+    """Derive settings from the special environment variables of other Kafka container images.
 
-    Raises ConfigError, which names the variable and never contains a password."""
+    `configured` has the settings that the configuration file and the environment set directly. These take precedence,
+    so the result leaves them out. Raises ConfigError, which names the variable and never contains a password."""
     derived = ImageSettings()
     listeners = _protocols_by_listener(configured)
     _add_files(environ, derived.settings)
@@ -158,7 +159,7 @@ def _jaas_key(listener: str, mechanism: str) -> str:
 
 
 def _read(variable: str, path: str) -> str:
-    """The text of a file, without line breaks at its end, as `$(cat FILE)` gives it to the other images."""
+    """The text of a file without trailing line breaks, as other Kafka images read it with `$(cat FILE)`."""
     try:
         return read_text_file(path).rstrip("\r\n")
     except OSError as error:
@@ -171,7 +172,7 @@ def _read(variable: str, path: str) -> str:
 
 
 def _bitnami_variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """Bitnami's own variables that are set, also those whose value is in a file."""
+    """The values of Bitnami's variables that are set. If `NAME_FILE` is set, `NAME` is read from that file."""
     found = {}
     for name in _BITNAMI_VARIABLES:
         if environ.get(f"{name}_FILE"):

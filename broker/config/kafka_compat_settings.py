@@ -4,10 +4,11 @@ A `server.properties` or compose file written for Kafka should start here, but m
 silently missing. There are four groups:
 
 - MEANINGLESS: settings of the JVM, thread pools or ZooKeeper. Accepted with one warning for all of them.
-- WITHOUT_EFFECT: settings that tune a feature that does not exist here yet, such as quotas. Accepted
+- WITHOUT_EFFECT: settings that tune a feature that does not exist here yet, such as two-phase commit. Accepted
   with one warning for all of them.
 - REPLACED: settings that Kafka 3.0 removed. Refused unless their replacement is set, too.
-- UNSUPPORTED: settings that enable a missing feature, such as TLS. Refused unless the value leaves the feature off.
+- UNSUPPORTED: settings that enable a missing feature, such as a topic policy. Refused unless the value leaves the
+  feature off.
 """
 
 from __future__ import annotations
@@ -18,7 +19,8 @@ from dataclasses import dataclass
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, by_name
 from millstream.protocol.config_numbers import ConfigType
 
-# The throttle for moves between data directories. Tools set it together with the other throttles.
+# Kafka's throttle for moves between data directories. It has no effect here, but must be accepted, because tools set it
+# together with the replication throttles.
 DIRECTORY_RATE = "replica.alter.log.dirs.io.max.bytes.per.second"
 
 MEANINGLESS_PREFIXES = (
@@ -133,7 +135,8 @@ MEANINGLESS = frozenset(
 
 WITHOUT_EFFECT_PREFIXES: Mapping[str, str] = {
     "transaction.two.phase.commit.": "two-phase commit",
-    # The prefix does not cover settings that this broker has: callers look for those first.
+    # Settings that this broker does have can start with one of these prefixes, too. They still take effect, because
+    # callers check the broker's own settings before this table.
     "errors.deadletterqueue.": "a dead letter queue for all groups",
     "quota.window.": "quotas with other windows",
     "alter.log.dirs.replication.quota.": "moving replicas between data directories",
@@ -233,7 +236,7 @@ def is_kafka_only(key: str) -> bool:
 
 
 def describe_inert(key: str) -> str:
-    """The description of a setting that is accepted and has no effect."""
+    """The documentation text for a Kafka setting that this broker accepts but ignores. It says why."""
     if key in UNSUPPORTED:
         feature = UNSUPPORTED[key].feature
         return f"Has no effect. Only the default is accepted, because there is no support for {feature} yet."
@@ -245,7 +248,8 @@ def describe_inert(key: str) -> str:
 def check_kafka_only(settings: Mapping[str, str], others: Collection[str] = ()) -> list[str]:
     """Refuse settings that request a missing feature. Returns at most one warning per group of ignored settings.
 
-    `others` are the keys set in the same configuration that this broker has.
+    `settings` are the configured settings that only Kafka has. `others` are the names of the remaining configured
+    settings, among which the replacement of a removed setting must be.
     """
     meaningless: list[str] = []
     without_effect: dict[str, list[str]] = {}
@@ -285,7 +289,7 @@ def _redacted(key: str, value: str) -> str:
 
 
 def is_secret(key: str) -> bool:
-    """Whether the value of this setting must not be shown, also with the prefix of a listener."""
+    """Whether the value of this setting is a secret that must not be shown. `key` may have a listener prefix."""
     return key.endswith(("password", "keystore.key", "secret.key", "jaas.config"))
 
 

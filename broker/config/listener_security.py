@@ -37,7 +37,7 @@ MECHANISMS = {
 }
 
 _DEFINITIONS = definitions_of(SecuritySettings)
-# A listener can have its own limits, in addition to those of the broker.
+# The definitions of the connection limits that can be set per listener. They apply in addition to the broker's limits.
 _LIMITS = {
     name: Definition(name=name, type=ConfigType.INT, default=None, doc=doc, minimum=low, update=UpdateMode.CLUSTER_WIDE)
     for name, low, doc in (
@@ -49,7 +49,9 @@ _LIMITS = {
 
 @dataclass(frozen=True, slots=True)
 class ListenerSecurity:
-    """How clients of one listener log in, and whether it encrypts. `login_modules`: by mechanism."""
+    """The security of one listener: how its clients log in, and whether it uses TLS.
+
+    `login_modules` has the JAAS login module of each SASL mechanism."""
 
     name: str
     protocol: str
@@ -215,7 +217,9 @@ def warn_of_repeated_options(security: ListenerSecurity) -> list[str]:
 
 
 def warn_of_unverified_tokens(security: ListenerSecurity) -> list[str]:
-    """Warnings for OAUTHBEARER without an expected audience or issuer. Kafka 4.4 does not start without them."""
+    """Warnings if a listener uses OAUTHBEARER, but no expected audience or issuer is configured.
+
+    Kafka 4.4 refuses to start in this case."""
     settings = security.settings
     if not security.uses_sasl or "OAUTHBEARER" not in settings.sasl_enabled_mechanisms:
         return []
@@ -237,7 +241,7 @@ def warn_of_unverified_tokens(security: ListenerSecurity) -> list[str]:
 
 
 def warn_of_open_listeners(listeners: Sequence[Listener]) -> list[str]:
-    """At most one warning: for the listeners that let everybody on the network in."""
+    """One warning that names all PLAINTEXT listeners that other machines can reach. Empty if there are none."""
     opened = [str(each) for each in listeners if each.security_protocol == "PLAINTEXT" and not is_loopback(each.host)]
     if not opened:
         return []

@@ -87,14 +87,15 @@ def parse_listeners(key: str, entries: Sequence[str], protocols: Mapping[str, st
 
 
 def name_of(entry: str) -> str:
-    """The name of a listener that is not parsed yet."""
+    """The listener name, in upper case, of an entry such as `NAME://host:port`."""
     return entry.partition("://")[0].strip().upper()
 
 
 def first_of_each_name(entries: Sequence[str]) -> tuple[str, ...]:
     """The first entry of each listener name.
 
-    A listener can be named once for each process of the machine. The first entry is that of the first process."""
+    If the setting `processes` starts several broker processes, a name can occur once for each of them. The first entry
+    belongs to the first process."""
     first: dict[str, str] = {}
     for entry in entries:
         first.setdefault(name_of(entry), entry)

@@ -10,7 +10,7 @@ COMPRESSION_TYPES = ("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"
 CLEANUP_POLICIES = ("delete", "compact")
 TIMESTAMP_TYPES = ("CreateTime", "LogAppendTime")
 SEGMENT_BYTES_MIN = 1024 * 1024
-# The size of Java's largest array. It means no limit.
+# The default and maximum of the size limit for one record. It is the size of Java's largest array, and means no limit.
 RECORD_BYTES_MAX = 2147483639
 
 _CLUSTER_WIDE = UpdateMode.CLUSTER_WIDE

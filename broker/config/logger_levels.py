@@ -1,7 +1,7 @@
 """Log levels of the running broker: the `broker-loggers` of kafka-configs, mapped to Python's loggers.
 
-Loggers have the name of their module, such as `millstream.broker.network`. The root logger, and those of Kafka that
-operators often change, also have Kafka's names. As in Kafka, changed levels are lost when the process ends.
+Loggers have the name of their module, such as `millstream.broker.network`. Kafka's names are accepted too, for the root
+logger and for the loggers that operators often change. As in Kafka, changed levels are lost when the process ends.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 # The names of the root logger. Kafka has used both.
 _ROOT_NAMES = ("ROOT", "root")
-# Each name of Kafka stands for the logger of the part that does the same work here.
+# Maps the name of a logger in Kafka to the logger of the component that does the same work here.
 KAFKA_LOGGERS = {
     "kafka": "millstream",
     "kafka.cluster.Partition": "millstream.broker.partition",
@@ -82,7 +82,7 @@ def check_logger_alterations(alterations: Sequence[Alteration]) -> None:
 
 
 def alter_loggers(alterations: Sequence[Alteration]) -> None:
-    """Apply validated alterations. After a delete, the logger inherits the level of its parent."""
+    """Set log levels from validated alterations. DELETE makes a logger inherit the level of its parent again."""
     for alteration in alterations:
         logger = _logger(alteration.name)
         if alteration.operation == AlterOperation.DELETE:
@@ -97,7 +97,10 @@ def _logger(name: str) -> logging.Logger:
 
 
 def _full_name(name: str) -> str:
-    """Insert `extensions` or `tools` into a name like `millstream.broker.mirrors`, if such a logger exists."""
+    """The full name of a logger that was named without the package `extensions` or `tools`.
+
+    For example, `millstream.broker.mirrors` becomes `millstream.broker.extensions.mirrors`. If there is no such logger,
+    the name is returned unchanged."""
     for folder in ("extensions", "tools"):
         full_name = name.replace("millstream.broker.", f"millstream.broker.{folder}.", 1)
         if full_name in logging.root.manager.loggerDict:
