@@ -43,7 +43,7 @@ class TransactionView:
 
 @dataclass(slots=True)
 class TransactionList:
-    """The first `IDS_MAX` of each node. `notes` say what is missing."""
+    """The transactional ids to show, at most `IDS_MAX` from each node. `notes` tell the user which are left out."""
 
     transactions: list[TransactionView] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)

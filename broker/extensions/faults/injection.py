@@ -140,7 +140,7 @@ class Faults:
 
 
 async def _serve(api: Api, services: Any, context: RequestContext, request: Any) -> Any:
-    """The response of the API's own handler, see `Api.handle`."""
+    """Serve the request with the API's normal handler. Waits for a deferred response, and decodes an encoded one."""
     result = await call(api.handle, services, context, request)
     if isinstance(result, Deferred):
         answered = asyncio.get_running_loop().create_future()
@@ -183,7 +183,9 @@ async def _refuse(rule: FaultRule, serve: Serve, api: Api, services: Any, contex
 
 
 def _report_refused_batches(services: Any, request: Any) -> None:
-    """Report each batch that a rule refused to its partition's log, as if the partition had refused it."""
+    """Notify each partition's log that a fault rule has refused its batch, as after a real refusal.
+
+    Otherwise the log could accept a new producer's second batch before the retry of the first."""
     for topic in request.topic_data:
         for data in topic.partition_data:
             partitions = services.partitions

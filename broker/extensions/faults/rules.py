@@ -174,7 +174,9 @@ class FaultRules:
         return matched if rule.times is None else min(matched, rule.times)
 
     def take(self, matches: Callable[[FaultRule], bool]) -> tuple[str, FaultRule] | None:
-        """The rule that applies to a request, if there is one. Counts the request."""
+        """The first rule that affects a request, with its id. None if there is none.
+
+        The request counts towards `skip` and `times` of that rule, and of the matching rules before it."""
         for rule_id, rule in self.read().items():
             last = None if rule.times is None else rule.skip + rule.times
             if not matches(rule) or (last is not None and self._matched(rule_id) >= last):

@@ -1,4 +1,4 @@
-"""Whether something was removed at the source, or is only missing in an answer."""
+"""Decides whether an ACL or setting was really removed at the source, or is only missing from one response."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-# A broker that has just started can describe an older state, or none. It has the newest one within a few seconds.
+# An item counts as removed after it was missing for this long, or for half a refresh interval if that is shorter.
+# The wait is needed because a broker that has just started can answer with outdated data for a few seconds.
 ABSENT_S_MIN = 5.0
 
 

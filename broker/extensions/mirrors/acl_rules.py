@@ -1,4 +1,4 @@
-"""Which access control entries a mirror copies, what they are for the copies, and which ones a cluster lacks."""
+"""Selects the ACLs that a mirror copies, adapts their topic names to the target, and reports those it lacks."""
 
 from __future__ import annotations
 
@@ -63,9 +63,10 @@ def wanted_acls(settings: MirrorSettings, rows: list[Row], skip: Skip) -> set[Ac
 
 
 def rules(text: str) -> Callable[[Row], bool]:
-    """Whether an entry matches one of the rules `type;name;operation;permission;principal;host`, joined by `||`.
+    """Returns a function that tests whether an ACL matches one of the rules in `text`, the value of `acls.include`.
 
-    Each part is a regular expression. Parts that are missing match everything."""
+    Rules have the form `type;name;operation;permission;principal;host`, and are joined by `||`. Each part is a regular
+    expression. Parts that are missing match everything."""
     matchers = [[name_matcher(part or ".*") for part in rule.strip().split(";")] for rule in text.split("||")]
     return lambda row: any(
         all(matches(row[part]) for part, matches in zip(PARTS, rule, strict=False)) for rule in matchers
@@ -102,7 +103,7 @@ def _for_target(acl: Acl, settings: MirrorSettings) -> Acl:
 
 
 def row_of(acl: Acl, settings: MirrorSettings) -> Row:
-    """Convert an ACL of the target cluster to the row that `rules` matches, without the mirror's topic prefix."""
+    """Convert an ACL of the target to a row that `acls.include` can be matched against. Removes the topic prefix."""
     return {
         "resource": word_of(acl.resource),
         "name": settings.source_name(acl.name) if acl.resource is Resource.TOPIC else acl.name,

@@ -1,9 +1,11 @@
-"""Appends what the threads of a mirror deliver, so that other clients wait as little as possible.
+"""Appends the batches that a mirror's reader threads have fetched, and delays other clients as little as possible.
 
-Batches are appended in pieces, and other clients are served in between. A few times a second, the segments are synced
-on threads, while more deliveries collect. Only afterwards does the journal get its short entries. So no commit of
-another client contains a large sync, and few of them wait for a commit of the mirror. While the mirror keeps up, the
-records reach the disk in small steps (stepwise_sync.py).
+Batches are appended in pieces, and other clients are served in between. A few times a second, worker threads sync the
+segments, while newly fetched batches queue up.
+
+The journal is the node's write-ahead log, and producers wait for its commits. It only gets short entries for mirrored
+batches, and only after their segments are synced. So no producer's commit includes a large sync, and few producers wait
+for a commit of the mirror. While the mirror keeps up, the segments are synced in small steps (stepwise_sync.py).
 """
 
 from __future__ import annotations
@@ -71,7 +73,9 @@ class Follower(Protocol):
 
 
 class Appender:
-    """Appends and syncs what the readers deliver. Owns the queue of deliveries. `SourceReader` limits their size."""
+    """Queues the batches that the reader threads deliver, appends them to their partitions, and syncs them.
+
+    The queue needs no limit of its own, because each `SourceReader` pauses while too much of its data is unsynced."""
 
     def __init__(self, name: str, partitions: PartitionTable, follower: Follower) -> None:
         self._partitions = partitions

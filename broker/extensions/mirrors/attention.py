@@ -1,6 +1,6 @@
-"""The copies of a mirror that need attention.
+"""A queue of the mirrored partitions that may need work, for example after a state change or when a retry is due.
 
-A mirror can have ten thousand copies. So only those are examined that something has happened to, a few in each
+A mirror can have ten thousand partitions, too many to scan. So only the queued ones are examined, a few in each
 event-loop iteration.
 """
 

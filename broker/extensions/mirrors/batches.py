@@ -38,9 +38,10 @@ class Pieces(NamedTuple):
 
 
 def pieces_of(records: memoryview, offset: int, copied_end: int) -> Pieces:
-    """The batches that end after `offset`, without the records before `copied_end`.
+    """Divide the batches of a fetch response into pieces to append. Raises KafkaError if the first batch is damaged.
 
-    The last batch of an answer can be incomplete: it is fetched again. Raises KafkaError if the first is damaged."""
+    `offset` is the fetch offset: batches that lie before it are dropped. `copied_end` is the end offset of the copy: a
+    batch that begins before it is trimmed. An incomplete last batch is left for the next fetch."""
     pieces: list[tuple[int, memoryview]] = []
     start, last_end, first_offset, count, overlaps = 0, 0, -1, 0, False
     for position, end, base_offset, next_offset in _batches(records):

@@ -1,6 +1,7 @@
 """Runs comparisons of a mirror's source and copies on a node, by reading the records of both clusters.
 
-`sync` and `promote` use the cheap part of `verify.py`. Settings and groups are compared while they are copied.
+The commands `sync` and `promote` compare only the first and last records, which is much cheaper than the full
+comparison of `millstream mirrors verify`. Settings and groups are not compared here, but while they are copied.
 """
 
 from __future__ import annotations
@@ -72,7 +73,9 @@ class Checks:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the source does not answer in time") from None
 
     async def append_late_records(self, matches: Callable[[str], bool]) -> tuple[int, list[str], bool]:
-        """Append late records to the promoted copies that match. The result is that of `LateRecords.append`."""
+        """Append the records that the source got after the promotion, to the topics whose names `matches` accepts.
+
+        Returns the number of appended records, the reasons for refusals, and whether time ran out."""
         name = self._mirror.name
         ends = promoted(self._services.metadata.image, name, matches)
         if not ends:

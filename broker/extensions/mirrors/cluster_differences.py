@@ -1,7 +1,7 @@
-"""Names what belongs to a whole cluster, and is never copied: settings of brokers, quotas, users, replicas, and
-subscriptions to the metrics of clients.
+"""Reports differences in broker settings, quotas, users, replication factors and client metrics subscriptions.
 
-They would change what the other clients of the copy's cluster get. Passwords cannot even be read.
+A mirror never copies these, because they would affect the other clients of the target cluster. Besides, the passwords
+of users cannot be read.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def name_fewer_replicas(
 
 
 def _replicas(client: Client, names: list[str]) -> dict[str, int]:
-    """The fewest replicas of any partition, by topic. A partition that is being moved has more than the others."""
+    """Each topic's replication factor: the minimum of its partitions, because a reassignment adds replicas."""
     topics = client.retry(lambda: client.metadata(names)).topics
     return {one.name or "": min(len(each.replica_nodes) for each in one.partitions) for one in topics if one.partitions}
 

@@ -210,7 +210,7 @@ async def _delete(mirrors: Mirrors, command: DeleteMirror) -> Outcome:
     if not command.dry_run:
         problems = await release_registry(mirrors, mirror, deleted=command.name)
         await mirrors.change(RemoveMirror(command.name))
-        # The mirror can have begun to copy schemas again in the meantime.
+        # Release the registry again: until its removal, the mirror could switch it back to IMPORT mode.
         outcome.messages += problems or await release_registry(mirrors, mirror)
     return outcome
 

@@ -6,8 +6,8 @@ Compaction rewrites batches, or removes them. But the newest record of each key 
 - some record is the same on both sides: then everything before it was the same, too
 - each later record that only one side has was replaced on the other side, by a newer one of its key
 
-Each key then has the same newest record on both sides when the copy goes on. A source that has removed a deleted key
-completely (`delete.retention.ms`) cannot show the last point.
+Each key then has the same newest record on both sides when copying resumes. The third condition fails if the source has
+removed a deleted key together with its tombstone (`delete.retention.ms`), because no newer record is left.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ NEWER_MAX = 100_000
 
 
 class Seen(NamedTuple):
-    """A record without its content, which can be large. `key` and `content` are digests."""
+    """A record's offset, with hashes of its key and of its whole content. Whole records could need too much memory."""
 
     offset: int
     key: bytes
@@ -46,7 +46,7 @@ def _digest(data: bytes) -> bytes:
 
 
 class Side(Log):
-    """A partition of the source, or its copy. Nothing is compacted from its last stable offset on."""
+    """One side of the comparison: a partition of the source, or its copy."""
 
     def seen(self, start: int, end: int) -> Iterator[Seen]:
         return map(Seen.of, self.records(start, end))

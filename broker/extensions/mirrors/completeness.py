@@ -1,4 +1,4 @@
-"""What copies lack of their source, in sentences for the commands `sync`, `promote` and `failover`."""
+"""Finds the source's records that are not copied yet, and describes them for `sync`, `promote` and `failover`."""
 
 from __future__ import annotations
 
@@ -115,7 +115,9 @@ def final_end(image: MetadataImage, topic: str, partition: int) -> int:
 
 
 def at_risk(topics: Sequence[TopicStatus], image: MetadataImage) -> list[str]:
-    """What the source may have that the copies lack. `topics` is their status from before they were stopped."""
+    """A warning for each stopped copy of a partition that may lack records of the source.
+
+    `topics` has the status of the copies from before they were stopped."""
     found = []
     for topic in topics:
         for status in topic.partitions:
@@ -127,7 +129,7 @@ def at_risk(topics: Sequence[TopicStatus], image: MetadataImage) -> list[str]:
 def _risk_of(status: PartitionStatus, end_offset: int) -> str:
     """A sentence about what one partition may lack.
 
-    Empty if nothing is known to be missing. `end_offset` is the result of `final_end`."""
+    Empty if nothing is known to be missing. `end_offset` is where the copy ended, or -1 if that is not known yet."""
     if status.state == MirrorState.LOG_TRUNCATION.name:
         return "it may have other records than the source, because the two were still being compared"
     if status.lag is None:

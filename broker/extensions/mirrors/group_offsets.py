@@ -1,7 +1,9 @@
 """Copies the committed offsets of groups from one cluster to another, and where share groups begin.
 
-A group that has members at the copy keeps its own offsets, and so does one that has read further there. But
-an offset after records that were cut off is set back: otherwise the group would skip those that replaced them.
+A group keeps its offsets at the target if it has members there, or has read further there than at the source.
+
+There is one exception to the second case. If the copy was truncated below the group's offset, that offset is set back.
+Otherwise the group would skip the records that replaced the truncated ones.
 """
 
 from __future__ import annotations
@@ -71,7 +73,7 @@ class GroupCopier:
         self, copy: Callable[[str, Client, Client], None], source: Client, target: Client, *, is_share: bool
     ) -> None:
         for group in list_groups(source):
-            # Older clusters do not report the type, and have no share groups.
+            # Older clusters report no group type. They have no share groups, so their groups count as ordinary.
             if (
                 self.settings.includes_group(group.group_id)
                 and (group.group_type.lower() == SHARE_PROTOCOL) == is_share

@@ -56,7 +56,8 @@ def copy_group_settings(
         def why_kept(each: Difference, group: str = group, theirs: Configs = theirs, ours: Configs = ours) -> str:
             if group in active:
                 return "The group has members at the copy"
-            # With a prefix, the group can read other topics on each side.
+            # A value set at the source overwrites one set at the target, unless the mirror has a topic prefix. With a
+            # prefix, groups of the same name can read different topics on the two sides.
             is_replaced = is_own(theirs, each.setting) and not settings.mirror_topic_prefix
             return "It was set at the copy" if is_own(ours, each.setting) and not is_replaced else ""
 
@@ -103,7 +104,7 @@ def settings_of_groups(
 
 
 def other_paces(group_type: str, source: Configs, target: Configs) -> list[Difference]:
-    """The intervals that a group of this type uses, and for which the two sides have different defaults."""
+    """The heartbeat and assignment intervals of this group type whose defaults differ between source and target."""
     used = [name for name in source if name.startswith(PREFIXES.get(group_type, ())) and name in target]
     paces = [name for name in used if _is_default_pace(name, source, target)]
     return differences(*({name: side[name] for name in paces} for side in (source, target)))

@@ -45,9 +45,10 @@ _TABLE = re.compile(re.escape(TABLE_TOPIC).replace(r"\{\}", ".+"))
 
 
 class Tail(NamedTuple):
-    """The offsets of a partition of the source that can have late records: from `start` to its last stable offset.
+    """The range of offsets in a source partition that must be searched for late records.
 
-    `aborted`: the first offset of each transaction that the promotion has aborted, by producer id."""
+    It reaches from `start` to `end`, the last stable offset. `promoted_end` is where copying ended. `aborted` maps
+    producer ids to the first offsets of the transactions that the promotion aborted in the copy."""
 
     source: Log
     target: TopicPartition
@@ -58,7 +59,7 @@ class Tail(NamedTuple):
 
 
 class LateRecords:
-    """Finds and appends late records.
+    """Finds the records that the source committed after its copy was promoted, and appends them to the copy.
 
     `ends` has the offsets at which the promoted copies ended. All methods raise ClientError or KafkaError."""
 
@@ -91,7 +92,9 @@ class LateRecords:
         return found
 
     def first_aborted(self, target: TopicPartition) -> int:
-        """From this offset on, the source can have committed records that the copy has aborted."""
+        """The first offset of the earliest transaction that the promotion aborted, or else where copying ended.
+
+        The source may have committed such a transaction later, so the two sides can differ from here on."""
         return min(self._aborted(target).values(), default=self._ends[target])
 
     def append(self, name: str, seconds_max: float) -> tuple[int, list[str], bool]:
@@ -210,12 +213,13 @@ class LateRecords:
     def _aborted(self, target: TopicPartition) -> dict[int, int]:
         """The first offset of each transaction that the promotion has aborted, by producer id.
 
-        The promotion wrote its abort markers right after the last copied record, so a fetch from there lists them."""
+        The promotion wrote its abort markers right after the last copied record. So a read_committed fetch at that
+        offset returns these transactions in `aborted_transactions`."""
         end = self._ends.get(target, 0)
 
         def read() -> PartitionData:
             data = fetch_batch(self._own, target, end, read_committed=True)
-            # OFFSET_OUT_OF_RANGE is no failure here: it means that the markers have expired.
+            # OFFSET_OUT_OF_RANGE is no failure here: retention has deleted the promotion's abort markers.
             if data.error_code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 check(data.error_code, None, about="{}-{}".format(*target))
             return data
@@ -228,9 +232,9 @@ class LateRecords:
         return {topic.name or "": topic.topic_id for topic in self._own.retry(lambda: self._own.metadata(None)).topics}
 
     def _key(self, target: TopicPartition) -> bytes:
-        """The key of a partition's progress.
+        """The key under which PROGRESS_TOPIC stores how far a partition's late records were appended.
 
-        It includes the end offset, because a topic can be a copy again, and be promoted at another offset."""
+        It includes the offset where copying ended, because a topic can be mirrored and promoted a second time."""
         return (
             f"{uuid_text(self._topic_ids.get(target[0], bytes(16)))} {target[1]} {self._ends.get(target, 0)}".encode()
         )
@@ -238,7 +242,8 @@ class LateRecords:
     def _progress(self) -> dict[bytes | None, int]:
         if PROGRESS_TOPIC not in partition_counts(self._own, [PROGRESS_TOPIC]):
             return {}
-        # Up to the high watermark: the marker of the last transaction may still be on its way.
+        # Read up to the high watermark, not the last stable offset. The last transaction may be committed although its
+        # marker has not arrived yet.
         progress = Progress(
             first_offsets(self._own, [PROGRESS]), end_offsets(self._own, [PROGRESS]), read_committed=True
         )

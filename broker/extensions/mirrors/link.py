@@ -1,8 +1,9 @@
 """The copies of one mirror that this node leads.
 
-One task assigns partitions to readers: a thread for each broker of the source that leads some of them. Another appends
-what the threads deliver, in pieces, so that other clients are served in between. `Attention` has the copies to which
-something has happened. What a partition needs next depends on its state in the metadata:
+There is one reader thread for each source broker that leads some of the partitions. One task assigns the partitions to
+these threads. A second task appends the fetched batches in pieces, so that other clients are served in between.
+
+`Attention` queues the partitions that may need work. The work depends on the partition's state in the metadata:
 
 | state | work |
 |---|---|
@@ -162,7 +163,7 @@ class Link:
     # --- what a copy needs ------------------------------------------------------------------------------------------
 
     def _examine(self, mirrored: MirroredPartition) -> None:
-        """Start or stop what the state of the partition asks for."""
+        """Act on the partition's mirror state: start or stop fetching, report to the controller, or end the copy."""
         if self.mirrored_partitions.get(mirrored.key) is not mirrored:
             return
         state = self._states.state_of(mirrored)
@@ -241,7 +242,8 @@ class Link:
         if source_epoch + EPOCH_MARGIN > mirrored.leader_epoch:
             self._begin(mirrored, self._states.stay_above(mirrored, source_epoch))
             return
-        # A source that was restored from a backup can use the same leader epochs again, for other records.
+        # After an interruption, compare the last batch too. The source may have been restored from a backup, and can
+        # then use the same leader epochs for other records.
         was_away = mirrored.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
         must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
         is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == mirrored.refused_epoch
@@ -348,7 +350,8 @@ class Link:
     async def _compare_records(self, mirrored: MirroredPartition, differs: Differs, reader: SourceReader) -> None:
         """Compare the records of two last batches whose checksums differ. Resume if they match, else fail the topic."""
         agree = await in_worker(batches_agree, mirrored.last_batch(), differs.records, mirrored.end_offset)
-        # Compaction on either side can have removed the records that both had.
+        # `agree` is None if the batches have no offset in common. Accept that for a compacted topic, because compaction
+        # on either side can have removed the common records.
         if not (agree or (agree is None and (mirrored.is_empty or mirrored.partition.log.config.compact))):
             await self._states.differs(mirrored)
         elif reader in self._readers.values() and self._states.state_of(mirrored) in READ_STATES:
@@ -361,7 +364,8 @@ class Link:
     def _refused(self, mirrored: MirroredPartition, refused: Refused, reader: SourceReader) -> None:
         position = refused.position
         if refused.start_offset > mirrored.end_offset:
-            # Read what the source still has. Its first batch can begin before its log start.
+            # The source has deleted the records that the copy needs next, so fetch from its log start offset. Do not
+            # restart the copy there yet, because the first batch can begin before that offset.
             self._read_from(mirrored, replace(position, offset=refused.start_offset, is_compared=True), reader)
         elif refused.code is ErrorCode.OFFSET_OUT_OF_RANGE and refused.end_offset >= 0:
             self._lost_at_source(mirrored, refused.end_offset)

@@ -33,7 +33,7 @@ from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
 
-# The key of the control record that ends the producers of the source: version 0, and its type.
+# The key of the control record that makes a promoted partition forget the source's producers: version 0, then the type.
 _RESET_KEY = bytes(2) + int(ControlType.MIRROR_PID_RESET).to_bytes(2)
 COMMIT_TIMEOUT_MS = 30_000
 
@@ -49,7 +49,7 @@ class Progress:
     # The last time at which the copy had all records of the source.
     complete_s: float | None = None
     bytes_copied: int = 0
-    # When the copy last got records, had all of them, or did not have to copy.
+    # When the copy last got records, was up to date, or was not meant to fetch (paused, for example). Detects stalls.
     advanced_s: float = field(default_factory=lambda: time.monotonic())
 
 
@@ -59,7 +59,7 @@ class MirroredPartition:
         self.leader_epoch = leader_epoch
         self._partitions = partitions
         self.progress = Progress()
-        # From where it is fetched, and the thread that does it. None while nothing is fetched.
+        # The fetch position at the source, and the thread that fetches. Both are None while nothing is fetched.
         self.position: Position | None = None
         self.reader: SourceReader | None = None
         self.problem = ""
@@ -76,7 +76,7 @@ class MirroredPartition:
         self.task: asyncio.Task[None] | None = None
         # Events that are not reported to the controller yet, each as (kind, first offset, end offset).
         self.events: list[tuple[MirrorEventKind, int, int]] = []
-        # Whether the source has confirmed that both histories are equal up to this position.
+        # Whether a fetch has succeeded, which confirms that the copy's log does not diverge from the source's.
         self.has_compared = False
         self.records = MirroredRecords(partition, partitions)
         # The source's high watermark in an earlier response, and the time of that response. When the copy reaches the
@@ -133,7 +133,7 @@ class MirroredPartition:
     # --- records --------------------------------------------------------------------------------------------------
 
     def append(self, records: memoryview) -> None:
-        """Append whole batches of the source. They become durable after `journal`.
+        """Append whole batches of the source. They are not durable until the caller has called `journal`.
 
         Raises KafkaError or StorageError."""
         role = self.partition.leading
@@ -144,7 +144,7 @@ class MirroredPartition:
         self.progress.bytes_copied += len(records)
 
     def journal(self) -> None:
-        """Write the journal entries for the appended batches, at the end of this event-loop iteration."""
+        """Record the appended batches in the journal (the write-ahead log), at the end of this event-loop iteration."""
         self.records.journal()
 
     def _write_out(self) -> None:
@@ -164,7 +164,7 @@ class MirroredPartition:
             self._awaited = None
             if self.end_offset >= fetched.high_watermark:
                 self.progress.complete_s = fetched.answered_s
-        # Records that the source deleted are deleted here, too, and no others.
+        # Follow the source's log start offset, so that the copy deletes the same records as the source.
         if fetched.log_start_offset > self.partition.log.log_start_offset:
             self.partition.delete_below(min(fetched.log_start_offset, self.partition.high_watermark))
 
@@ -281,9 +281,10 @@ class MirroredPartition:
 def with_event(
     status: MirrorPartition, kind: MirrorEventKind, offset: int, end_offset: int, now_ms: int
 ) -> MirrorPartition:
-    """The status with one more event. Offsets that the last event of this kind has are not listed again.
+    """Returns `status` with an event for the offsets from `offset` to `end_offset`, unless it is already recorded.
 
-    But other records can be cut off at the same offsets later. Only a repeated report of the same cut is omitted."""
+    The range is trimmed where it overlaps the last event of the same kind. A CUT (truncation) is only dropped if it
+    repeats the last one exactly, because other records can be truncated at the same offsets later."""
     known = [event for event in status.events if event.kind == kind]
     is_known = bool(known) and known[-1].offset <= offset
     if kind is MirrorEventKind.CUT:

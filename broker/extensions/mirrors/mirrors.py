@@ -159,7 +159,7 @@ class Mirrors:
         topics, partitions = delta.changed_mirror_topics, delta.changed_mirror_partitions
         if self._is_stopped or not (delta.changed_mirrors or topics or partitions or delta.changed_broker_ids):
             return
-        yield  # the partitions get their roles first
+        yield  # let the partitions become leaders or followers first
         for name in delta.changed_mirrors:
             self._close(name)
             if name in image.mirrors and not self._is_stopped:

@@ -66,7 +66,7 @@ ENDS_WAIT_S_MAX = 5.0
 # `promote` assumes that the producers have stopped when the source has got no record for this long. It waits longer if
 # the last records show a slow producer.
 QUIET_S = 1.0
-# How long the status waits to learn whether the source has got records after the promotion.
+# The timeout of the quick check for records that the source got after a promotion (COMPARE_BRIEFLY).
 BRIEFLY_S = 3.0
 # The actions for promoted topics. They find or append late records, which the source got after the promotion.
 COMPARE, COMPARE_BRIEFLY, COPY_LATE = "compare", "compare-briefly", "copy-late"
@@ -177,7 +177,7 @@ async def _prepare_promotion(
     # could not read them. For each of the two, this has the command that proceeds anyway.
     without = {
         GROUP_OFFSETS: f"failover {command.name}",
-        # Not `failover`, which does not copy the last offsets of groups.
+        # Do not suggest `failover` here: unlike `promote`, it does not copy the latest group offsets.
         ALL_SCHEMAS: f"alter {command.name} --reset schema.registry.url, and promote again",
     }
     outcome.refusals = [
@@ -308,7 +308,8 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
 async def _sync_outgoing(mirrors: Mirrors, name: str, settings: MirrorSettings) -> Outcome:
     from millstream.broker.extensions.mirrors.outgoing import sync_now
 
-    # Read the status before the sync, which can only translate group offsets for records that were already sent.
+    # Read the status first, so that the records which it counts as sent were sent before the group offsets are copied.
+    # Offsets can only be translated for records that the target already has.
     status = await describe_one(mirrors, name)
     skipped, ends = await sync_now(name, settings, mirrors.services)
     skipped += [each for each in status.skipped if each.kind in ("topic", "partition")]

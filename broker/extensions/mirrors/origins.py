@@ -40,7 +40,8 @@ async def find_own(
     found = set()
     for target, topic in topics.items():
         name = topic.name or ""
-        # A copy has the id of its source. So this also finds topics that came back through other clusters.
+        # A mirrored topic keeps the topic id of its original. So a source topic with the id of a local topic came from
+        # here, even if it went through other clusters.
         known = image.topics_by_id.get(topic.topic_id)
         came_back = known is not None and known.name != target and (source_names is None or name in source_names)
         if came_back or name in sent or (source_names is not None and source_names.get(name) == image.cluster_id):

@@ -63,7 +63,7 @@ class Outgoing:
         self._services = services
         self._problem = ""
         self._refreshed_ms: int | None = None
-        # What the last check of the topics has skipped.
+        # The topics, partitions and settings that could not be copied at the last check of the topics, with reasons.
         self._skipped: list[Skipped] = []
         self._left_out: frozenset[TopicPartition] = frozenset()
         self._groups = GroupRefresher(mirror.name, settings, services)
@@ -86,7 +86,7 @@ class Outgoing:
         await asyncio.gather(*(asyncio.to_thread(thread.join, STOP_TIMEOUT_S) for thread in threads))
 
     def status(self) -> MirrorStatus:
-        """What is copied, and what is not. A partition that could not begin is listed, too."""
+        """The mirror's progress and problems. Partitions whose copying could not start are listed as stalled."""
         session = self._session  # the thread can replace it at any time
         partitions = self._former if session is None or not session.has_begun else dict(session.partitions)
         problem = self._problem or self._lasting_error()

@@ -153,7 +153,9 @@ def _follow(here: Log, start: int, offset: int, there: Log, translated: int, end
 def copy_all_but_topics(
     settings: MirrorSettings, table: Mapping[TopicPartition, PartitionOffsets], skip: Skip, own: Client, target: Client
 ) -> None:
-    """Copy groups, and name what an outgoing mirror never copies. Raises ClientError."""
+    """Copy the settings and offsets of groups. Raises ClientError.
+
+    Also reports differences in ACLs, replication factors and cluster-wide settings, which are not copied."""
     topics = {topic for topic, _ in table}
     try:
         copy_group_settings(settings, topics, skip, own, target)

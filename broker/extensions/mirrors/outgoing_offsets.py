@@ -1,4 +1,4 @@
-"""The table of offsets of an outgoing mirror: which offset of the target a record of this cluster has.
+"""The offset table of an outgoing mirror: maps the offsets of this cluster to those of the copies at the target.
 
 It is a compacted topic at the target, written in the same transactions as the records. So it also says where to go on
 after a failure on either side. Keys and values are JSON:
@@ -6,13 +6,15 @@ after a failure on either side. Keys and values are JSON:
     {"topic": "orders", "id": "Hl5n0UcfT3iC6kYbNMTd3Q", "partition": 0, "offset": 1200}
     {"offset": 1100, "count": 100, "epoch": 3, "checksum": 2774281563}
 
-Here the records from 1200 to 1299 have the offsets 1100 to 1199 at the target. `id` is that of the topic here: a topic
-that is created again begins again. `epoch` is the leader epoch here up to which the partition was read, and `checksum`
-that of the last batch. They show whether this cluster has lost records that were copied. `"lost": 50` means that 50
-offsets before these records were deleted here before they were copied.
+In this example, the local records 1200 to 1299 have the offsets 1100 to 1199 at the target. The other fields:
 
-A partition has up to about RUNS_MAX entries. Then those older ones are removed that leave the smallest gaps. For an
-offset between two entries, the records of both sides are compared (`outgoing_groups.py`).
+- `id` is the local topic id, so that old entries do not apply to a topic that is deleted and created again.
+- `epoch` is the local leader epoch up to which the partition was read, and `checksum` is that of the last batch read.
+  They show whether this cluster has since lost records that were copied.
+- `"lost": 50` means that the 50 offsets before these records were deleted here before they could be copied.
+
+A partition has up to about RUNS_MAX entries. Beyond that, old entries are thinned out where they are densest. To
+translate an offset between two entries, the records of both sides are compared (`outgoing_groups.py`).
 """
 
 from __future__ import annotations
@@ -94,7 +96,7 @@ class PartitionOffsets:
         return sum(self._lost.values())
 
     def translate(self, offset: int) -> int | None:
-        """The offset at the target from which a group goes on that has read up to `offset` here.
+        """Translate a group's committed offset in this cluster to the target.
 
         None if nothing was copied yet. Never too high, so that no record is missed."""
         if not self._runs:
@@ -138,9 +140,9 @@ class PartitionOffsets:
         return entries
 
     def _least_needed(self) -> set[Run]:
-        """The older entries whose removal leaves the smallest gaps.
+        """Choose the entries to remove from a full table: old ones whose two neighbours are closest to each other.
 
-        The first entry stays, because it says where the copy begins. So does the newer half."""
+        The newer half of the table is kept. So is the first entry, because it says where the copy begins."""
         runs = self._runs
         older = [index for index in range(1, len(runs) // 2, 2) if runs[index].source not in self._lost]
         older.sort(key=lambda index: runs[index + 1].source - runs[index - 1].source)

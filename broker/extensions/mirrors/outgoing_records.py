@@ -1,8 +1,8 @@
 """Turns what was read from a partition into batches that a producer can write to another cluster.
 
-Markers and aborted records are left out. A large batch without gaps is copied as it is, still compressed: only its
-header gets the new producer. Smaller ones are joined, because a request may have one batch for each partition.
-Those above the limit of the target are split.
+Transaction markers and aborted records are left out. A large batch without gaps is copied as it is, still compressed:
+only its header is rewritten for the new producer. Small batches are joined, because a Produce request can carry only
+one batch for each partition. Batches above the target's size limit are split.
 """
 
 from __future__ import annotations
@@ -117,7 +117,9 @@ class OutgoingBatch:
 
 @dataclass(slots=True)
 class CommittedBatches:
-    """What was read of a partition, up to `next_offset`. `leader_epoch` is that of the last batch, -1 without one."""
+    """The committed records of one fetch response, as batches for the target.
+
+    The next fetch begins at `next_offset`. `leader_epoch` is that of the last batch read, or -1 if there was none."""
 
     batches: list[OutgoingBatch]
     next_offset: int
@@ -125,9 +127,10 @@ class CommittedBatches:
 
 
 def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BATCH_BYTES_MAX) -> CommittedBatches:
-    """The committed records from offset `start` on. Only a batch with one record can exceed `batch_bytes_max`.
+    """Turn the committed records of a fetch response, from offset `start` on, into batches for the target.
 
-    The last batch of the answer may be incomplete: it is read again."""
+    A batch exceeds `batch_bytes_max` only if it has a single record. If the response ends with an incomplete batch,
+    that batch is left for the next fetch."""
     aborted = AbortedRecords(data.aborted_transactions or ())
     buffer: Buffer = data.records or b""
     batches: list[OutgoingBatch] = []
@@ -148,7 +151,9 @@ def committed_batches(data: PartitionData, start: int, batch_bytes_max: int = BA
 
 
 def batches_of(records: list[Record], batch_bytes_max: int) -> list[OutgoingBatch]:
-    """Divide records into batches. A record above the limit is compressed, as it must have been to get into its log."""
+    """Divide records into batches of at most `batch_bytes_max`.
+
+    A single record above the limit is compressed. It can only have fitted into its original log in compressed form."""
     batches: list[OutgoingBatch] = []
     _join(batches, records, None, batch_bytes_max)
     for batch in batches:
@@ -164,8 +169,8 @@ def _add(batches: list[OutgoingBatch], batch: Buffer, header: BatchHeader, start
     may_stay = is_complete and has_timestamps and header.size_bytes <= bytes_max
     if not may_stay or header.size_bytes < WHOLE_BYTES_MIN:
         found = read_records(batch, 0, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX)
-        # Join a small batch with others only if its decoded records fit the limit. Otherwise keep it whole: it
-        # compresses well, and would be split although it fits.
+        # Join a small batch with others only if its uncompressed records fit the size limit. If they do not, send the
+        # compressed batch as it is, because joining would split it needlessly.
         if not may_stay or sum(map(_size_of, found)) <= min(bytes_max, JOINED_BYTES_MAX):
             _join(batches, [each for each in found if each.offset >= start], header, bytes_max)
             return

@@ -1,5 +1,7 @@
-"""The records of an outgoing mirror, round by round. Each round is a transaction with records and their entries in the
-table of offsets.
+"""Copies the records of an outgoing mirror in rounds.
+
+A round is one transaction at the target. It writes records, and the entries of the offset table that map their local
+offsets to those at the target.
 
 Each partition advances independently. If either cluster refuses a partition, it waits, and the transaction commits
 without it. If the refused batch may have been written anyway, the transaction must be aborted. Such a partition is
@@ -88,7 +90,8 @@ class SentPartition:
     checksum: int = -1
     end: int = -1
     high_watermark: int = -1
-    # Offsets that were deleted here before they were copied, since the last entry of the table.
+    # How many offsets were deleted here before they could be copied. The next entry of the offset table records the
+    # number, and resets it.
     lost: int = 0
     batch_bytes_max: int = BATCH_BYTES_MAX
     # By the monotonic clock: when the target last had everything (None if it never did), and when it last had
@@ -123,7 +126,7 @@ class Lasting:
 
     refusals: dict[TopicPartition, Refusal] = field(default_factory=dict)
     portion: Portion = field(default_factory=lambda: Portion(FIRST_ROUND_BYTES, FETCH_BYTES))
-    # The timeout of transactions for the next connection only.
+    # The transaction timeout for the next connection. It is raised for a large record, and reset by that connection.
     transaction_ms: int = TRANSACTION_TIMEOUT_MS
     # Monotonic times. `round_ended_s`: when the last round of copying ended, or the mirror began. `doubtful_at_s`: when
     # partitions that made a transaction abort may be tried again.
@@ -134,7 +137,7 @@ class Lasting:
 class NeedsLongerTransactions(ClientError):
     """A large record needs a longer transaction timeout.
 
-    Only a new producer can have another timeout. It must read the table again, so it needs a new connection."""
+    A producer's timeout is fixed, so the mirror reconnects: it creates a new producer and rereads the offset table."""
 
 
 class Rounds:
@@ -159,7 +162,7 @@ class Rounds:
         self.misses_partition = False
 
     def commit_entries(self, entries: Sequence[Entry]) -> None:
-        """Write entries of the table, and end the transaction."""
+        """Write `entries` to the offset table at the target, and commit the transaction."""
         now_ms = time.time_ns() // 1_000_000
         for some in _in_batches(entries):
             records = [Record(index, now_ms, key, value) for index, (key, value) in enumerate(some)]
@@ -194,8 +197,7 @@ class Rounds:
         separates the healthy ones from the faulty one."""
         failures = {one: found.failures for one in wanted if (found := self._refusals.get(one)) and found.has_aborted}
         others = [one for one in wanted if one not in failures]
-        # Alternate between partitions that made a transaction abort and `others`. A new connection starts with
-        # `others`.
+        # Even rounds are for the healthy partitions (`others`), odd rounds for those that made a transaction abort.
         if not failures or time.monotonic() < self._lasting.doubtful_at_s or (others and self._number % 2 == 0):
             return others
         return sorted(failures, key=lambda one: (failures[one], random.random()))[: (len(failures) + 1) // 2]
@@ -239,7 +241,7 @@ class Rounds:
         return None
 
     def _skip_deleted(self, partition: TopicPartition, sent: SentPartition) -> None:
-        """Records were deleted here before they were copied. Go on with the first one that is left."""
+        """Skip to the local log start offset, because records were deleted here before they were copied."""
         first = list_offsets(self._own, [partition], EARLIEST)[partition].offset
         if first <= sent.position:
             self._stop(partition, sent)
@@ -267,9 +269,9 @@ class Rounds:
         return True
 
     def _stop(self, partition: TopicPartition, sent: SentPartition) -> None:
-        """Stop copying a partition of which this cluster has lost copied records.
+        """Stop copying a partition, because the local log has lost records that the target already has.
 
-        Later records would follow after a gap."""
+        The two logs no longer match, so newer records would not continue the target's log."""
         why = (
             f"this cluster has lost some of the records before offset {sent.position}, which were copied already. To "
             "copy what is here now, delete the topic there"
@@ -281,7 +283,7 @@ class Rounds:
     def _write_round(
         self, partitions: Mapping[TopicPartition, SentPartition], batches: Mapping[TopicPartition, list[OutgoingBatch]]
     ) -> dict[TopicPartition, list[OutgoingBatch]]:
-        """One transaction. Returns the batches that were written: the first ones of each partition."""
+        """Write batches in one transaction, until the round's size or time is used up. Returns those written."""
         if not batches:
             return {}
         extra_wait_s = self._extra_wait_s(self._large(batches))
@@ -292,7 +294,7 @@ class Rounds:
         runs: dict[TopicPartition, list[Run]] = {}
         going, size_bytes, number = list(batches), 0, 0
         try:
-            # A request may have one batch for each partition.
+            # A Produce request can carry only one batch for each partition, so send one request after another.
             while going and size_bytes < self._portion.size_bytes and time.monotonic() - began_s <= GOAL_S:
                 some = {one: batches[one][number] for one in going}
                 try:
@@ -328,7 +330,9 @@ class Rounds:
         return {one: found[0].size_bytes for one, found in batches.items() if self._is_large(found[0])}
 
     def _extra_wait_s(self, large: Mapping[TopicPartition, int]) -> float:
-        """How much longer than usual these records may take. Raises NeedsLongerTransactions."""
+        """The extra time to allow for writing oversized records. `large` has their sizes.
+
+        Raises NeedsLongerTransactions if the producer's transaction timeout is too short for them."""
         attempts = [ATTEMPT_GROWTH * self._refusals[one].longest_s for one in large if one in self._refusals]
         extra_s = max([SPEED_MARGIN * self._portion.seconds_for(sum(large.values())), *attempts])
         needed_ms = round(extra_s * 1000) + TRANSACTION_TIMEOUT_MS // 2
@@ -355,7 +359,7 @@ class Rounds:
         batches: Mapping[TopicPartition, OutgoingBatch],
         extra_wait_s: float,
     ) -> dict[TopicPartition, int]:
-        """Returns the offsets at the target of the batches that it has accepted."""
+        """Write one batch to each partition. Returns the target's base offset for each batch that was accepted."""
         here = {(self._settings.target_name(topic), index): (topic, index) for topic, index in batches}
         began_s = time.monotonic()
         try:
@@ -381,10 +385,10 @@ class Rounds:
         return {here[there]: offset for there, offset in written.offsets.items()}
 
     def _begin_again(self, partition: TopicPartition, sent: SentPartition) -> NoReturn:
-        """Clear a partition's offset mapping and raise, because the target has lost copied records or has a new topic.
+        """Clear a partition's entries in the offset table, and raise KafkaError so that the mirror reconnects.
 
-        Further records would follow a gap. The next connection starts with the first record again, or reports that the
-        target has other records."""
+        Called when the target has lost copied records, or its topic was created again. Writing on would leave a gap.
+        The next connection copies the partition from its first record, or reports that the target has other records."""
         self._producer = self._new_producer()
         self.commit_entries(sent.offsets.clear())
         raise KafkaError(

@@ -62,7 +62,7 @@ class OutgoingSession:
     ) -> None:
         """`former` has the progress of the partitions in the previous session, so that their status carries over."""
         self.partitions: dict[TopicPartition, SentPartition] = {}
-        # The partitions that the last check of the topics could not begin.
+        # The partitions that should be copied, but whose copying could not start at the last check of the topics.
         self.left_out: frozenset[TopicPartition] = frozenset()
         # `has_begun`: the first check of the topics has filled `partitions`. `has_copied`: records were written.
         self.has_begun = self.has_copied = False
@@ -164,9 +164,9 @@ class OutgoingSession:
             sent.batch_bytes_max = limits.get(name, BATCH_BYTES_MAX)
 
     def _forget(self, name: str, topic_id: str) -> None:
-        """Forget what was copied of a topic that is new at the target.
+        """Clear the offset table's entries for a topic that the mirror has just created at the target.
 
-        If it was deleted there, it is copied again from the first record on."""
+        Entries exist if an earlier copy was deleted there. The topic is then copied again from its first record."""
         entries: list[Entry] = []
         for (topic, known_id, index), offsets in self._table.items():
             if (topic, known_id) == (name, topic_id):
@@ -176,7 +176,7 @@ class OutgoingSession:
         self._rounds.commit_entries(entries)
 
     def _begin(self, topic: TopicImage, configs: Configs, skip: Skip) -> None:
-        """Find out where the copies of partitions go on, or begin."""
+        """Add the topic's partitions that are not being copied yet, each at the offset where it starts or resumes."""
         name, topic_id, refusals = topic.name, uuid_text(topic.topic_id), self._lasting.refusals
         new = self._led([(name, each.partition) for each in topic.partitions], skip)
         for one in new:

@@ -1,7 +1,7 @@
 """The topics of an outgoing mirror at its target: creates them, copies their settings, and finds where a copy begins.
 
 A new topic gets the settings that are in effect here. A topic that exists there never gets a value with which it would
-delete more, because it can have records that this cluster lacks. Such a difference is named.
+delete more, because it can have records that this cluster lacks. The status reports such a difference.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from millstream.protocol.messages.fetch import PartitionData
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import read_batch_header
 
-# Older brokers do not have a default for the number of replicas (KIP-464).
+# The first CreateTopics version in which a replication factor of -1 means the broker's default (KIP-464). With older
+# brokers, the mirror asks for up to REPLICAS replicas.
 DEFAULT_REPLICAS_MIN_VERSION = 4
 REPLICAS = 3
 BATCH_LIMIT = "max.message.bytes"
@@ -66,7 +67,8 @@ def partition_counts(target: Client, names: Sequence[str]) -> dict[str, int]:
 def first_settings(configs: Configs, settings: MirrorSettings) -> dict[str, str]:
     """The settings with which a topic is created at the target.
 
-    FROM_THE_START is always included, because the target's defaults are unknown until the topic exists."""
+    Settings that have their default value here are left out, except those in FROM_THE_START. Those affect the first
+    records, and the target's defaults for them are unknown until the topic exists."""
     return {
         name: config.value
         for name, config in configs.items()

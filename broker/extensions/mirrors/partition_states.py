@@ -91,7 +91,7 @@ class PartitionStates:
             await self._report(report)
 
     async def stay_above(self, mirrored: MirroredPartition, source_epoch: int) -> None:
-        """Report the source's leader epoch to the controller. The leader epoch here must be higher."""
+        """Ask the controller to raise the partition's leader epoch above `source_epoch`, as KIP-1279 requires."""
         await self._send(mirrored, source_epoch=source_epoch)
 
     async def send_news(self, mirrored: MirroredPartition) -> None:
@@ -141,7 +141,8 @@ class PartitionStates:
         Followers truncate committed records only in a leader epoch that the controller has marked as unclean."""
         log = mirrored.partition.log
         if log.config.compact:
-            # Compaction may have removed older values of keys whose newest ones are cut off. So copy all of it again.
+            # Copy a compacted partition again from its start. Truncation can remove a key's newest value after
+            # compaction has removed the older ones, and the key would then be missing.
             offset = log.log_start_offset
         assigned = self._publisher.image.topics_by_id[mirrored.partition.topic_id].partitions[mirrored.partition.index]
         if assigned.unclean_leader_epoch == mirrored.leader_epoch:

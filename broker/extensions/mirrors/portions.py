@@ -5,7 +5,8 @@ A slow line or a quota must not make one transfer so long that other partitions 
 
 from __future__ import annotations
 
-# The longest that one transfer should take. One can take twice as long, because the size doubles until it is too slow.
+# The time that a transfer should take at most. The size doubles until a transfer exceeds this time, so a single one
+# can take twice as long.
 GOAL_S = 5.0
 BYTES_MIN = 4 * 1024
 
@@ -25,7 +26,7 @@ class Portion:
         return size_bytes * self._seconds_per_byte
 
     def took(self, size_bytes: int, seconds: float) -> None:
-        # A small transfer that was slow shows a delay, which says little about the speed.
+        # Measure the speed only with large transfers, because the time of a small one is mostly latency.
         is_full = 4 * size_bytes >= self.size_bytes
         if is_full:
             self._seconds_per_byte = seconds / size_bytes
@@ -35,7 +36,7 @@ class Portion:
             self.size_bytes = min(2 * self.size_bytes, self._bytes_max)
 
     def was_too_slow(self, size_bytes: int, seconds: float) -> None:
-        """Shrink the size to at most half of a transfer that failed after `seconds`, even if that is below GOAL_S."""
+        """After a failed transfer, shrink the size to half of its `size_bytes`, or to less if it took very long."""
         self._shrink_to(int(size_bytes * GOAL_S / max(seconds, 2 * GOAL_S)))
 
     def was_throttled(self) -> None:

@@ -1,4 +1,4 @@
-"""Looks for new topics at the source, and copies what is not records, again and again.
+"""The periodic refresh of a mirror: finds new topics at the source, and copies settings, groups, ACLs and schemas.
 
 One node does this for a mirror. `SYNCS` has the functions that it calls each time, after the copies of new topics were
 created. Each is `async def f(run: MirrorRun) -> None`. If one raises, the others still run, and the status says why.
@@ -155,7 +155,7 @@ class Refresher:
 
 
 async def copy_the_rest(run: MirrorRun) -> None:
-    """Copy everything that is not records. `run` then has what was skipped."""
+    """Copy schemas, partition counts, settings, groups and ACLs. Anything not copied is added to `run.skipped`."""
     for sync in SYNCS:
         try:
             await sync(run)
@@ -209,7 +209,9 @@ async def copy_topics(
     *,
     existing: bool = False,
 ) -> dict[str, str]:
-    """Create the copies of new topics. Returns the topics that were refused, with the reason."""
+    """Create the copies of new topics. Returns the topics that were refused, with the reason.
+
+    With `existing`, a local topic that already has the name becomes the copy."""
     deleted = image.mirrors[mirror].deleted_topics if mirror in image.mirrors else frozenset()
     refusals: dict[str, str] = {}
     missing = []

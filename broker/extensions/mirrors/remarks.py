@@ -1,4 +1,4 @@
-"""How a mirror names what it does not copy."""
+"""Helpers for the remarks in which a mirror reports what it did not copy, and why."""
 
 from __future__ import annotations
 

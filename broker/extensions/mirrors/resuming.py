@@ -1,10 +1,13 @@
-"""Goes on with copies that have failed, when their source has the same history again.
+"""Resumes failed copies when their source has the same history again.
 
-A copy fails when it and its source differ, or when the source does not have the topic. The source may have run without
-its disk for a while, or its address may have led elsewhere. So each refresh compares the last batch of these copies. If
-the source has the same one, everything before it is the same, too. Compaction can have changed it, and then the records
-are compared (`compacted_history.py`). If the source did not show the topic for a while, it can have deleted this batch
-since: the copy then goes on where the source's log starts. Otherwise, the copy stays as it is.
+A copy fails when it differs from its source, or when the source does not have the topic. The cause can be temporary:
+the source ran without its disk, or its address led to another cluster. So each refresh compares the last batch of a
+failed copy with the source. The copy resumes in these cases:
+
+- The source has the same batch. Then all earlier records are the same, too.
+- Compaction has changed the batch, but the records match (`compacted_history.py`).
+- The copy failed only because the topic was missing, and the source has since deleted the batch. Copying then resumes
+  at the source's log start offset.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
 """Tells from the timestamps of the last records whether a slow producer may still write to a topic.
 
 No API lists the producers that are connected. But if a topic got a record every five seconds, three quiet seconds prove
-nothing. ListOffsets finds the first record after each of several times, so no record is read, and a burst counts once.
+nothing.
+
+The timestamps are sampled with ListOffsets, which returns the first record after a given time. So no record is fetched,
+and a burst of records between two sampled times counts as one.
 """
 
 from __future__ import annotations
@@ -26,7 +29,8 @@ ASKING_S_MAX = 5.0
 PAUSES_MAX = 4
 # A producer is taken to have stopped after this multiple of its usual pause.
 QUIET_PAUSES = 2
-# A promotion waits for a slow producer only if its usual pause is at most this long for each pause that was observed.
+# A promotion waits for a slow producer only if its usual pause is at most this time multiplied by the number of
+# observed pauses. So a longer wait needs more evidence.
 PATIENCE_S = 5.0
 
 

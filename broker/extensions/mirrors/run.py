@@ -1,4 +1,4 @@
-"""What the periodic functions of a mirror get: the source, this cluster, and where they report what they skip."""
+"""The context that each step of a mirror's refresh gets: access to both clusters, and a list for skipped items."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class MirrorRun:
         return self.services.metadata.image
 
     def topics(self) -> list[MirrorTopic]:
-        """The copies that follow the source."""
+        """This mirror's topics that the refresh covers: those whose state is in `states`."""
         image = self.image
         return [
             topic

@@ -271,7 +271,7 @@ def _read_by_subject(registry: Registry) -> dict[Version, dict[str, Any]]:
 def _is_deleted(registry: Registry, version: Version) -> bool:
     """Whether this version is really deleted.
 
-    A list that was read in pages lacks a schema if another one was deleted meanwhile. So ask for this one."""
+    Absence from the list of schemas is no proof, because paging skips an entry if another is deleted meanwhile."""
     found = registry.ask("GET", _path_of(version))
     # The registry may answer with a subject of the same name in another context, which is a different subject.
     return found is None or found["subject"] != version[0]
@@ -411,7 +411,7 @@ def _ask(target: Registry, skip: Skip, version: Version, method: str, path: str,
 def _copy_config(source: Registry, target: Registry, subject: str, skip: Skip, *, there: str | None = None) -> None:
     """Copy the settings of one subject.
 
-    An empty subject means the settings for all subjects. `there`: its name at the target, if that is another one."""
+    An empty `subject` means the global settings. `there` is the subject's name at the target, if that differs."""
     path = _path("config", subject if there is None else there)
     config, known = source.ask("GET", _path("config", subject)), target.ask("GET", path)
     if config is None or config == known:

@@ -1,6 +1,6 @@
 """Compares the settings of a topic or group on both sides of a mirror, and copies them.
 
-Every effective difference is either copied or named. It does not matter whether a value was set on the topic, comes
+Every effective difference is either copied or reported. It does not matter whether a value was set on the topic, comes
 from the brokers, or is a default. There is no list of the settings that are copied, so a new one cannot be forgotten.
 """
 
@@ -20,7 +20,7 @@ from millstream.protocol.messages.configs import DescribeConfigsResourceResult
 Configs = Mapping[str, DescribeConfigsResourceResult]
 
 POLICY = "cleanup.policy"
-# With a lower value, a topic loses records sooner. A negative one means no limit.
+# The settings for which a lower value makes a topic delete records sooner. A negative value means no limit.
 KEEPING = ("delete.retention.ms", "max.compaction.lag.ms", "min.compaction.lag.ms", "retention.bytes", "retention.ms")
 # These decide what a topic deletes.
 DELETING = (POLICY, *KEEPING)
@@ -44,7 +44,7 @@ class Difference(NamedTuple):
 
 
 def differences(source: Configs, target: Configs) -> list[Difference]:
-    """The settings whose values differ. One that only one side has is included unless it has its default there."""
+    """The settings whose values differ. A setting that only one side has counts if it is not at its default there."""
     found = []
     for name in sorted((source.keys() | target.keys()) - {FORMAT}):
         ours, theirs = (side[name].value if name in side else None for side in (source, target))
@@ -148,7 +148,9 @@ def copy_settings(
     is_excluded: Callable[[str], bool],
     why_kept: Callable[[Difference], str],
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Carry out the `plan` for the settings of source and copy. Returns what was set, and why differences stay."""
+    """Copy the settings of one topic or group to the target. `sides` has its settings at the source and the target.
+
+    Returns the values that were set, and the reason for each difference that remains, both by setting name."""
     changes, reasons = plan(*sides, is_excluded, why_kept)
     refusals = set_settings(target, kind, name, changes)
     for each in differences(*sides) if refusals else ():

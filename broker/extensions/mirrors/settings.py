@@ -43,7 +43,8 @@ class MirrorSettings:
     topics_exclude: str = string("__.*", "Topics that are not copied although topics.include matches.")
     groups_include: str = string(".*", "The groups whose committed offsets are copied.")
     groups_exclude: str = string("", "Groups whose offsets are not copied although groups.include matches.")
-    # KIP-1279 has the default `.*`. That would also copy cluster ACLs, and make the source's administrators ours.
+    # The default is narrower than KIP-1279's `.*`, which would also copy cluster ACLs. The source's administrators
+    # would then become administrators here.
     acls_include: str = string(
         "topic|group|transactional-id",
         "The access control lists to copy: rules of the form type;name;operation;permission;principal;host, joined by "
@@ -130,7 +131,7 @@ class MirrorSettings:
 
     @cached_property
     def includes_topic(self) -> Callable[[str], bool]:
-        """Whether a topic is copied. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
+        """A function that tests by name whether a topic is copied. Raises KafkaError INVALID_REGULAR_EXPRESSION."""
         # If schemas are copied, the registry's topic is excluded, because the receiving registry writes it itself.
         excluded = [self.topics_exclude, re.escape(SCHEMAS)] if self.schema_registry_url else [self.topics_exclude]
         return matcher(self.topics_include, ",".join(excluded))
@@ -141,7 +142,7 @@ class MirrorSettings:
 
     @cached_property
     def excludes_setting(self) -> Callable[[str], bool]:
-        """Whether a setting of topics is not copied."""
+        """A function that tests by name whether a topic setting is excluded from copying."""
         return matcher(",".join(self.topic_properties_exclude), "")
 
     def stalled_s(self, problem: str) -> float:
@@ -164,7 +165,9 @@ DEFINITIONS: Mapping[str, Definition] = definitions_of(MirrorSettings)
 
 
 def matcher(include: str, exclude: str) -> Callable[[str], bool]:
-    """Whether a name matches `include` and not `exclude`. Both may be several expressions, joined by commas."""
+    """Returns a function that tests whether a name matches `include` and not `exclude`.
+
+    Each of the two may have several regular expressions, joined by commas."""
     wanted, unwanted = map(_matchers, (include, exclude))
     return lambda name: any(matches(name) for matches in wanted) and not any(matches(name) for matches in unwanted)
 
@@ -215,9 +218,9 @@ def parse_settings(texts: Mapping[str, str]) -> MirrorSettings:
 
 
 def require_named_token(settings: MirrorSettings, config: BrokerConfig) -> None:
-    """Raises ConfigError if the mirror would send a file of this node that its configuration does not name.
+    """Raises ConfigError if the mirror's OAuth token URL is a `file:` URL other than the one in the node's settings.
 
-    Users who may create mirrors could otherwise read the secrets of the node."""
+    The file's content is sent to the other cluster. Users who may create mirrors could otherwise read any file."""
     url = settings.texts.get(TOKEN_URL, "")
     if urlsplit(url).scheme == "file" and url != config.sasl_oauthbearer_token_endpoint_url:
         raise ConfigError(

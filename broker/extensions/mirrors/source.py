@@ -23,6 +23,7 @@ T = TypeVar("T")
 
 # The errors with which the source answers for a topic that it does not have, or does not show.
 ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID)
+# Brokers with this Metadata version (Kafka 2.4) report correct leader epochs during reassignments (KAFKA-9212).
 RELIABLE_EPOCHS_MIN_VERSION = 9
 STOPPING = "the mirror is stopping, or its settings were changed"
 
@@ -44,7 +45,7 @@ class SourceMetadata:
     brokers: Mapping[int, Address]
     topics: Mapping[str, MetadataResponseTopic]
     hidden: Mapping[str, ErrorCode]
-    # KAFKA-9212: before Kafka 2.4, the leader epochs can be too old while partitions are reassigned.
+    # False before Kafka 2.4, whose metadata can have outdated leader epochs during a reassignment (KAFKA-9212).
     has_reliable_epochs: bool = True
 
     def leader(self, topic: str, partition: int) -> SourceLeader | None:
@@ -71,7 +72,7 @@ class Source:
         self._calls: SimpleQueue[tuple[Callable[[Client], Any], asyncio.Future[Any]] | None] = SimpleQueue()
         self._loop = asyncio.get_running_loop()
         self._is_stopped = False
-        # Whether the client has connections of an earlier call.
+        # Whether an earlier call has succeeded. Its connections may be stale, so a failed call is then retried once.
         self._has_connected = False
         self._thread = threading.Thread(target=self._run, name=f"mirror-{name}", daemon=True)
         self._thread.start()
@@ -87,7 +88,7 @@ class Source:
         # The settings that the mirror has set on each copy because they are broker-wide values at the source.
         self.inherited_settings: dict[str, Mapping[str, str]] = {}
         self.absent_settings = Absences[tuple[str, str]]()
-        # The access control entries that were copied, and those of them that the source lacks.
+        # The ACLs that were copied. `absent_acls` tracks those that the source no longer has.
         self.acls: frozenset[Acl] = frozenset()
         self.absent_acls = Absences[Acl]()
         # Tracks for how long the source's registry has not been importing, although a mirror there is set up to copy
@@ -151,7 +152,7 @@ class Source:
         try:
             result = work(self._client)
         except Unreachable as error:
-            # A broker may have restarted since the last call, which ended its connection.
+            # Retry once with new connections, because a broker may have restarted since the last call.
             if not self._has_connected or self._is_stopped or isinstance(error, TimedOut):
                 raise
             self._client.disconnect()

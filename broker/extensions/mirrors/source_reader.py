@@ -5,8 +5,8 @@ who leads the partitions, and starts another thread. Receiving and unpacking hap
 appends.
 
 Each partition is fetched with the leader epoch that the source had when it was assigned. If the source elects another
-leader, the fetch is refused. So every leader epoch begins with the question where its history differs from the copy
-(KIP-101, KIP-320), and no record of another history is copied.
+leader, the fetch is refused. So the reader checks for divergence from the copy in every new leader epoch
+(KIP-101, KIP-320), and never copies records of a diverged log.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ logger = logging.getLogger(__name__)
 UNSTORED_BYTES_MAX = 32 * 1024 * 1024
 # If the mirror is throttled, one fetch asks for as many bytes as its rate allows in this time.
 ANSWER_S_MAX = 0.05
-# The size of the first answer. Later ones follow from the speed of the source.
+# The size limit of the first fetch response. Later limits adapt to the measured speed of the source.
 FIRST_ANSWER_BYTES = 1024 * 1024
 # The pause after a fetch response that is empty because of a quota. The source delays the next response, too.
 THROTTLED_PAUSE_S = 0.1
@@ -77,7 +77,7 @@ class Position:
     mirrored_epoch: int
     # The checksum of the batch before `offset`, if the source must have the same one.
     last_checksum: int | None = None
-    # Where an empty copy begins: the first record of this time (ms), and at most so many records before the end.
+    # An empty copy begins at the first record at or after `start_time_ms`, but at most `start_records` before the end.
     start_time_ms: int | None = None
     start_records: int | None = None
     is_compared: bool = False
@@ -176,7 +176,7 @@ class Pace:
 class SourceReader:
     """The thread that fetches from one broker of the source.
 
-    `deliver` is called on the thread. `connect` may take as long as a timeout, so the thread calls it."""
+    The thread passes each result to `deliver`. It also calls `connect` itself, because connecting can block."""
 
     def __init__(
         self,
@@ -239,7 +239,7 @@ class SourceReader:
                 if unknown := [each for each in positions if not each.is_compared]:
                     self._compare(connection, unknown)
                     if all(each.is_compared or not self._is_read(each) for each in unknown):
-                        continue  # the positions can have changed meanwhile
+                        continue  # read the positions again: the event loop can have changed them meanwhile
                 if ready := [each for each in positions if each.is_compared and (not unknown or self._is_read(each))]:
                     self._fetch(connection, ready)
         except (ClientError, KafkaError, ProtocolError, OSError, ValueError) as error:
@@ -345,7 +345,8 @@ class SourceReader:
     ) -> list[tuple[Position, PartitionData]]:
         """Send one Fetch request, and return the data for each position.
 
-        `offset` replaces that of the positions. Empty if the mirror exceeds a quota of the source."""
+        `offset`, if given, is fetched in place of each position's offset. Returns an empty list if the source
+        throttles the mirror because of a quota."""
         by_id = connection.version(ApiKey.FETCH) >= FETCH_BY_ID_MIN_VERSION and all(any(p.topic_id) for p in positions)
         topics: list[FetchTopic] = []
         for each in positions:

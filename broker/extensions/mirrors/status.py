@@ -1,4 +1,4 @@
-"""What the nodes know about their mirrors, for people and for metrics."""
+"""Collects the status of mirrors from the metadata and from all nodes, for users and for metrics."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ _NAMES = {int(state): state.name for state in MirrorState}
 
 
 async def describe(mirrors: Mirrors, command: DescribeMirrors) -> list[MirrorStatus]:
-    """All mirrors, or one, with what all active nodes know."""
+    """The status of one mirror or of all: their states from the metadata, and the progress that each node reports."""
     services = mirrors.services
     if command.of_node:
         return await services.slices.run(_of_node(mirrors, command))
@@ -95,7 +95,8 @@ async def _ask(services: Services, node_id: int, question: Command) -> list[Mirr
 class _Row(NamedTuple):
     """The partitions of one topic that a status lists.
 
-    Rows are sorted by `is_later` and `topic`. `is_later` puts failed topics first when the list has pages."""
+    Rows are sorted by `is_later` and `topic`. In a paged status, `is_later` is false only for failed topics, so they
+    come first."""
 
     is_later: bool
     topic: str

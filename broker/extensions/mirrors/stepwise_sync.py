@@ -1,9 +1,9 @@
 """Writes copied records to the disk in small steps, before their segments are synced.
 
-A commit of other clients waits for everything that the disk was given before it. One sync of ten megabytes delays it
-for as long as the disk needs for them. A step is short, and afterwards the disk is free for as long as the step took.
+A producer's commit waits for all earlier writes to the disk, so one large sync would delay it for long. Each step syncs
+only a small range, and then leaves the disk idle for as long as the step took.
 
-Nothing relies on the steps: the sync of the whole segment follows, and writes what they have left.
+Durability does not depend on the steps: a sync of the whole segment follows, and writes whatever is left.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from functools import partial
 from millstream.broker.partition import UnsyncedRange
 from millstream.wal import File, StorageError
 
-# A multiple of every page size.
+# The bytes that one step syncs. It is a multiple of every page size, because a mapping must begin at a page boundary.
 STEP_BYTES = 256 * 1024
-# Only Linux is known to sync no more than the given part of a file.
+# Steps are only used on Linux, because `msync` on other systems may sync more than the given range of a file.
 IS_SUPPORTED = sys.platform == "linux"
 
 _MS_SYNC = 4
@@ -53,7 +53,7 @@ def sync_range(file: File, *, position: int, size_bytes: int) -> None:
     if descriptor is None:
         return
     try:
-        # No page is read or changed, so the file may be truncated meanwhile.
+        # The mapping is only passed to `msync`, never accessed. So a concurrent truncation cannot cause SIGBUS.
         mapped = mmap.mmap(descriptor, size_bytes, offset=position)
     except (OSError, ValueError):  # the file system has no mappings, or the file was truncated
         return

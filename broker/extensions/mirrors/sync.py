@@ -1,4 +1,4 @@
-"""What the periodic functions of a mirror share: a client of this cluster beside that of the source.
+"""Runs the steps of a mirror's refresh with two clients: one of the source, and one of this cluster.
 
 The functions in sync_*.py run on the mirror's thread, with a blocking client for each side. So they use the same
 requests as the command line.

@@ -5,8 +5,9 @@ deleted when the source has lacked it for some time (`absences.py`).
 
 If copies have a prefix, entries for topics have it, too.
 
-Deleting needs the entries of the last refresh, which a node that has just taken over the mirror does not have. It
-cannot tell a revoked entry from one that was created here, so it only reports entries that the source lacks."""
+Only entries that an earlier refresh saw at the source are deleted. A node that has just taken over the mirror has no
+such list, and cannot tell a revoked entry from one that was created here. So it reports the entries that the source
+lacks, and keeps them."""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ async def require_registry(services: Services, settings: MirrorSettings) -> None
         cluster_id = await asyncio.to_thread(cluster_of, OtherRegistry(settings))
     except ClientError as error:
         raise KafkaError(ErrorCode.INVALID_REQUEST, str(error)) from None
-    if cluster_id == services.cluster_id:  # for example 127.0.0.1, which on a node means the node itself
+    if cluster_id == services.cluster_id:  # a URL with 127.0.0.1, for example, leads to this node
         raise KafkaError(
             ErrorCode.INVALID_REQUEST,
             f"{settings.schema_registry_url} is the registry of this cluster itself. Give an address of the other one "
@@ -66,7 +66,9 @@ async def require_registry(services: Services, settings: MirrorSettings) -> None
 
 
 async def sync_schemas(run: MirrorRun) -> None:
-    """Copy what is new at the other registry, and some settings. Raises ClientError, ConfigError or KafkaError."""
+    """Copy new schemas from the source's registry, and the compatibility levels of a sample of its subjects.
+
+    Raises ClientError, ConfigError or KafkaError."""
     if _has_ended(run.image, run.mirror.name):
         await accept_schemas(run.services, run.settings)
     elif await _has_registry(run):
@@ -91,14 +93,14 @@ async def _copy_schemas(run: MirrorRun) -> None:
     is_source_of_other = await _is_copied_back(run)
 
     def may_begin(own: OwnRegistry) -> bool:
-        # After the first topic was promoted, new schemas may be registered here. And the mirror can have been deleted
-        # or changed while this thread was reading.
+        # Do not switch to IMPORT mode once a topic is promoted, because clients may then register schemas here. Do not
+        # switch either if the mirror was deleted or changed while this thread was reading.
         mirror = run.image.mirrors.get(name)
         is_current = mirror is not None and mirror.settings == run.mirror.settings
         if not is_current or _states(run.image, name) & ENDED:
             return False
-        # If the source also copies schemas from here, go on only if our registry already imports, or wins the
-        # tie-break.
+        # If the source also copies schemas from here, only one of the two registries may import. Go on if ours already
+        # does, or if `_begins_first` chooses this cluster.
         return not is_source_of_other or is_importing(own) or _begins_first(run, source)
 
     def copy(client: Client) -> None:
@@ -109,7 +111,7 @@ async def _copy_schemas(run: MirrorRun) -> None:
 
 
 def _mirrored_topics(run: MirrorRun) -> Callable[[str], bool]:
-    """Whether the source's topic of this name has a copy."""
+    """Returns a function that tests whether this mirror has a copy of a topic, given its name at the source."""
     image, target_name = run.image, run.settings.target_name
     mirrored_ids = {topic.topic_id for topic in image.mirror_topics.values() if topic.mirror == run.mirror.name}
     names = {image.topics_by_id[topic_id].name for topic_id in mirrored_ids if topic_id in image.topics_by_id}
@@ -160,7 +162,7 @@ async def copy_new_schemas(run: MirrorRun) -> None:
 
 
 async def sync_schema_settings(run: MirrorRun, subjects_max: int | None = None) -> None:
-    """Copy the compatibility level of each subject, or of some. That takes a request for each."""
+    """Copy the compatibility levels of subjects. Each takes a request, so `subjects_max` can limit their number."""
     if run.settings.schema_registry_url and run.services.config.schema_registry_enable:
         from millstream.broker.extensions.mirrors.schemas import (
             OtherRegistry,

@@ -49,7 +49,7 @@ CHOICES = {Before.END: "All of them", Before.TIME: "Those before a time", Before
 
 @dataclass(frozen=True, slots=True)
 class LostRecords:
-    """What one partition loses: the records from `first` up to `before`, which is exclusive."""
+    """The records that a deletion removes from one partition: offsets `first` to `before` - 1."""
 
     partition: int
     first: int
@@ -60,9 +60,8 @@ class LostRecords:
 class DeletionPlan:
     """The preview of a deletion of records.
 
-    It lists only partitions that lose records. `notes` say which ones cannot be asked, and why.
-
-    `emptied` are the partitions that lose all of their messages. With `is_everything`, the topic keeps none."""
+    `lost` has only the partitions that lose records, and `emptied` those that lose all of them. `is_everything` is true
+    if the whole topic would be empty. `notes` name the partitions whose offsets could not be read, and say why."""
 
     topic: str
     lost: list[LostRecords]
@@ -72,7 +71,9 @@ class DeletionPlan:
 
 
 async def plan_deletion(visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str]) -> DeletionPlan:
-    """What `before`, `time`, `offset` and `partition` would delete. Raises HttpError."""
+    """Work out which records the deletion form would delete, without deleting any. Raises HttpError.
+
+    `parameters` has the form's fields: `before`, `time`, `offset` and `partition`."""
     _require_deletion(visitor, topic)
     before = next((each for each in Before if each == parameters.get("before", Before.END)), None)
     if before is None:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 
-# Settings with values above this have no limit.
+# A retention time or size of at least this value counts as unlimited, like -1.
 UNLIMITED = 2**62
 
 

@@ -1,4 +1,4 @@
-"""The settings of a topic or a node: the section of its page, and changes."""
+"""Renders the settings section on the page of a topic or node, and handles the form that changes a setting."""
 
 from __future__ import annotations
 
