@@ -1,4 +1,4 @@
-"""Slices for pages of the admin port: metrics and the console."""
+"""Runs the long computations of metrics and the console in short time slices, so that clients are served in between."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from millstream.broker.event_loop.slices import Slices, Steps
 
 T = TypeVar("T")
 
-# Shorter than the slices of requests: a page is never urgent. Two pages at once take twice as long.
+# How long the work for a page may hold the event loop at a time. Kafka requests get longer slices, because they are
+# more urgent. Pages that are built at the same time share the slices, so each of them takes longer.
 SLICE_MS = 2
 
 
@@ -19,7 +20,7 @@ class PageSlices(Slices):
         super().__init__(asyncio.get_running_loop(), now_ms=lambda: time.monotonic_ns() // 1_000_000, slice_ms=SLICE_MS)
 
     async def run(self, steps: Steps[T]) -> T:
-        """Run `steps`, and then let the event loop serve clients, also if they took less than a slice."""
+        """Run the generator `steps` to its end. Then always yield to the event loop, even if the work was short."""
         result = await super().run(steps)
         await asyncio.sleep(0)
         return result

@@ -6,7 +6,7 @@ from millstream.broker.metadata import MetadataDelta, MetadataImage
 
 
 class ReplicaChanges:
-    """Counts the changes of in-sync sets. Subscribe `metadata_updated` to the metadata."""
+    """Counts ISR shrinks and expansions. The owner must register `metadata_updated` as a metadata listener."""
 
     def __init__(self, node_id: int) -> None:
         self._node_id = node_id

@@ -1,4 +1,4 @@
-"""How far share groups have read. Their share coordinators know it."""
+"""Gets the offsets and the lag of share groups from their share coordinators."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from millstream.protocol.messages.share_groups import (
 )
 
 DESCRIBE_OFFSETS_VERSION = 1
-# Computing the lag of a group takes about a millisecond. Further groups are shown without it.
+# The most share groups whose offsets are requested, because each one costs time. Other groups are shown without a lag.
 GROUPS_MAX = 200
 
 
 def with_offsets(group: GroupOffsets, topics: Iterable[DescribeShareGroupOffsetsResponseTopic]) -> GroupOffsets:
-    """The group with the offsets of a response."""
+    """A copy of `group` with the start offsets and lags from the `topics` of a DescribeShareGroupOffsets response."""
     starts, unfinished = {}, {}
     unread: dict[TopicPartition, int | None] = {}
     for topic in topics:
@@ -43,7 +43,9 @@ def with_offsets(group: GroupOffsets, topics: Iterable[DescribeShareGroupOffsets
 
 
 async def add_share_offsets(groups: Sequence[GroupOffsets], services: Services) -> list[GroupOffsets]:
-    """The groups, with offsets also for share groups. If share coordinators do not answer in time, they are missing."""
+    """Return `groups` with the offsets of the share groups filled in.
+
+    If the share coordinators do not answer in time, the groups are returned unchanged."""
     shared = [group.group_id for group in groups if group.is_shared][:GROUPS_MAX]
     if not shared:
         return list(groups)

@@ -1,4 +1,4 @@
-"""What metrics and the console of a node read."""
+"""The parts of a node from which the metrics and the console get their data."""
 
 from __future__ import annotations
 

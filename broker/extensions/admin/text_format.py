@@ -8,7 +8,7 @@ from millstream.broker.extensions.admin.timings import Timings
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-# The labels as text, and the value.
+# One sample of a metric: its labels as formatted by `labels`, and its value.
 Sample = tuple[str, float]
 
 _ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
@@ -20,7 +20,9 @@ def labels(**values: object) -> str:
 
 
 def family(name: str, description: str, samples: Iterable[Sample]) -> Iterator[str]:
-    """The lines of a metric, or nothing if it has no samples. Names that end with `_total` are counters."""
+    """The Prometheus text lines of one metric, or nothing if it has no samples.
+
+    The metric is declared as a counter if its name ends with `_total`, and otherwise as a gauge."""
     is_first = True
     for of_sample, value in samples:
         if is_first:

@@ -1,4 +1,4 @@
-"""The lag of consumer groups in time: since when the first record waits that a group has not committed.
+"""The lag of consumer groups in time: the age of the oldest record that a group has not committed.
 
 The time of a record is read from the replica on this node. If there is none, the batch is requested from the leader.
 """
@@ -41,11 +41,13 @@ class UnreadTimes:
         self._received: dict[Position, int] = {}
 
     async def since(self, groups: Sequence[GroupOffsets], ends: Mapping[TopicPartition, int]) -> dict[Position, int]:
-        """The time in milliseconds of the first record at each position of a group that is not the end."""
+        """The timestamp in milliseconds of each group's next record, by partition and offset.
+
+        `ends` are the end offsets. A group that has reached the end of a partition has no next record there."""
         times, elsewhere = await self._slices.run(self._here(groups, ends))
         batches_left, bytes_left = BATCHES_MAX, BYTES_MAX
         for leader, positions in elsewhere.items():
-            # The id of a follower, so that these bytes do not count as those of consumers.
+            # Use a client id like that of a follower, so that the leader does not count these bytes as consumed.
             peer = self._connect(leader, f"broker-{self._services.node_id}-fetcher-metrics")
             try:
                 for position in positions:

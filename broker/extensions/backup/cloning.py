@@ -65,7 +65,7 @@ def _copy_within_kernel(source: str, target: str, size: int) -> bool:
     """Copy a file with `copy_file_range`.
 
     Returns False if the platform or the file system cannot do it. The target may then be missing or cut."""
-    # Python of conda-forge supports old systems, which lack this function.
+    # conda-forge builds Python for old Linux systems, so it can lack `os.copy_file_range` even on Linux.
     if sys.platform != "linux" or not hasattr(os, "copy_file_range"):
         return False
     try:

@@ -1,8 +1,9 @@
 """Compares the metadata in a backup with the partitions that it has.
 
-The processes of a service are copied at different moments, and each node's metadata after its records. A partition that
-moves in between may be in no node's backup, or only in part. So a replica in the backup only counts if its node was in
-sync both when it was copied and in the newest metadata:
+The nodes of `serve --processes` are copied at different moments, and each node's metadata is copied after its records.
+A partition that moves in between may be in no node's backup, or only in part. So a replica in the backup only counts if
+its node was in sync both when it was copied and in the newest metadata. In the table, a trace is a mention of the
+partition in a checkpoint file or in the journal:
 
 | the newest metadata has | the backup has | result |
 |---|---|---|
@@ -82,7 +83,9 @@ class CopiedNode:
 
     @cached_property
     def traces(self) -> set[TopicIdPartition]:
-        """The partitions that had a directory, according to the checkpoint files and the journal."""
+        """The partitions that the checkpoint files or the journal mention.
+
+        Such a partition once had a directory on this node. If the backup lacks that directory, it was lost."""
         found: set[TopicIdPartition] = set()
         for name in (HIGH_WATERMARKS, CREATION_IDS):
             with suppress(CorruptionError):  # a damaged checkpoint file is ignored, as it is when a node starts
@@ -146,8 +149,8 @@ def _processes_of(image: MetadataImage, copied: Sequence[CopiedNode]) -> list[in
     node_id = copied[0].node_id
     machine = image.machines_of([node_id])
     if len(copied) == 1 and machine != {f"node-{node_id}"}:
-        # Assume a single process. Separate nodes can have the same `broker.machine` and ids that look like those of
-        # processes.
+        # `serve --processes` sets `broker.machine` to node-ID by default. With any other value, assume a single
+        # process: separate nodes can also share a `broker.machine`, and have ids like those of processes.
         return []
     return [
         other

@@ -43,7 +43,8 @@ from millstream.wal import StorageError
 
 # How long to wait for the node to pause its clean-up. It may first have to finish the compaction of a large partition.
 PAUSE_WAIT_S = 600.0
-# How often the backup begins again because the node was started, stopped, or truncated a log, or a partition moved.
+# The most attempts at the final copy, which copies what has changed since the full copy. It is repeated if a node was
+# started or stopped, or truncated a log, or if a partition moved.
 ATTEMPTS_MAX = 20
 
 
@@ -107,8 +108,9 @@ def _require_processes(data: str, processes: Sequence[int]) -> None:
 def _until_complete(copies: Sequence[NodeBackup], require_processes: Callable[[], None]) -> tuple[int, Completeness]:
     """Copy what has changed since the first, full copy, and repeat that until the backup is complete.
 
-    Repeats if a node was started or stopped, or lowered a recovery point, or if a partition moved. Returns
-    `Manifest.moment_ms`, and which partitions the backups have. The last of `copies` is the main process."""
+    The copy is repeated if meanwhile a node was started or stopped, a node lowered a recovery point, or a partition
+    moved. `copies` has one backup per process, with the main process last. Returns the time to store as
+    `Manifest.moment_ms`, and which partitions the backups have."""
     lost: list[str] = []
     for _ in range(ATTEMPTS_MAX):
         require_processes()
@@ -143,8 +145,8 @@ def _copy_changes(copies: Sequence[NodeBackup]) -> tuple[int, Completeness]:
     for copy in copies:
         copy.new_partitions()
     later = [copy.end() for copy in copies]
-    # Compare with the metadata from both before and after the copy: a replica is only complete if it was in sync all
-    # along. A restore has only the later metadata, so the earlier ones must be checked here.
+    # A replica is only complete if it was in sync both before and after the copy, so check both versions of the
+    # metadata. The backup keeps only the later version, so a restore could not make this check.
     nodes = [copy.as_node(image) for copy, image in zip(copies, later, strict=True)][::-1]
     image = newest_metadata(nodes)
     completeness = compare(image, nodes)

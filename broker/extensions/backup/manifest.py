@@ -3,8 +3,8 @@
 {"format": 1, "cluster_id": "MkU3...", "node_id": 1, "created_ms": 1767225600000,
  "files": {"orders-0/00000000000000000000.log": [4096, 2774552283], ...}}      size and CRC-32C of each file
 
-The node of `serve --processes` has others beside it. Their backups are in processes/1, processes/2 and so on. Then the
-format is 2, and the field `processes` has these numbers. Earlier releases refuse such a backup.
+With `serve --processes`, the main process runs additional ones. Their backups are in processes/1, processes/2 and so
+on. The format is then 2, and the field `processes` lists these numbers. Earlier releases refuse such a backup.
 
 `moment_ms` is a time after the segments of all processes were copied, and before their journals. Earlier releases do
 not write it, and ignore it.

@@ -51,8 +51,8 @@ SKIPPED_SUFFIXES = (".deleted", ".tmp", ".cleaned", ".damaged")
 # How often the metadata log is copied again because a snapshot was taken meanwhile.
 METADATA_ATTEMPTS_MAX = 20
 COPY_BYTES = 1 << 20
-# Bytes between two syncs of a backup file. A larger sync would delay the next sync of the node's journal more, if both
-# are on the same disk.
+# A backup file is synced each time this many bytes were written. If the backup is on the node's disk, syncing more at
+# once would hold up the syncs of the node's journal for longer.
 SYNC_BYTES = 1 << 20
 
 
@@ -98,16 +98,18 @@ class NodeBackup:
     def as_node(self, image: MetadataImage) -> CopiedNode:
         return CopiedNode(self._target, self._properties.node_id, self.files, image)
 
-    # --- step 2, in this order ---------------------------------------------------------------------------------------
+    # --- the final copy: call these methods in this order ------------------------------------------------------------
 
     def begin(self) -> MetadataImage:
-        """Begin the final copy (step 2 in `copying.py`) with the metadata log and the high watermarks.
+        """Begin the final copy, which adds what has changed since the full copy (step 2 in `copying.py`).
 
-        Returns the metadata as they are before this step copies any record."""
+        Copies the metadata log and the high watermarks. Returns the metadata from before the final copy of the
+        records."""
         self._seen = set(self.files)
         image = self.end()
         self._seen, self._identities, self.returned = set(), {}, []
-        # Copied before the records: a high watermark above the end of a log would mean that records were lost.
+        # Copy the high watermarks before the records. If they were copied later, one could be above the end of its
+        # copied log, which would look as if records were lost.
         self._file(HIGH_WATERMARKS)
         return image
 
@@ -134,7 +136,8 @@ class NodeBackup:
                 same.add(name)
                 continue
             self._forget_directory(name)
-            # partition.metadata may be incomplete while the node creates the directory.
+            # A new directory with the same topic id means that the replica moved away and came back. Decoding can fail,
+            # because partition.metadata is incomplete while the node creates the directory.
             with suppress(CorruptionError):
                 if decode_metadata(former or b"", name) == decode_metadata(present or b"", name):
                     self.returned.append(name)
@@ -246,9 +249,10 @@ class NodeBackup:
         return file
 
     def _continues(self, path: str, file: CopiedFile) -> bool:
-        """Whether the file still begins with what was copied. It may have been truncated and written again.
+        """Whether the segment at `path` still begins with the bytes that were already copied to `file`.
 
-        Two logs that have the same batch (offset, leader epoch and checksum) are equal up to there."""
+        The node may have truncated the segment and written it again. Comparing the header of the last copied batch is
+        enough: two logs with the same batch (offset, leader epoch and checksum) are equal up to that batch."""
         return self._disk.pread(path, RECORD_BATCH_HEADER_SIZE, file.last_position) == file.last_header
 
     # --- journal, metadata, other files --------------------------------------------------------------------------

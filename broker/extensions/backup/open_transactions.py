@@ -1,7 +1,8 @@
 """Ends the transactions in restored partitions that their coordinators would never end.
 
-A partition and the coordinator of its producer may have been copied at different moments. A transaction that is open in
-a partition is the first one that the coordinator decided after the producer's last marker there:
+A partition and the coordinator of its producer may have been copied at different moments. So the coordinator may
+already have decided to commit or abort a transaction that is still open in the partition. That decision is the
+coordinator's first one after the producer's last marker in the partition. Each open transaction is handled like this:
 
 | the coordinator | the transaction |
 |---|---|
@@ -9,7 +10,8 @@ a partition is the first one that the coordinator decided after the producer's l
 | has it open, and both have the state of one moment | stays open: its producer or its timeout ends it |
 | anything else | is aborted, and its producer is fenced |
 
-A coordinator also gets a higher epoch than its partitions have. They would otherwise refuse the next producer.
+The producer epoch in the coordinator is also raised above the epochs in the partitions. Otherwise the partitions would
+refuse the next producer with that transactional id.
 """
 
 from __future__ import annotations
@@ -112,11 +114,12 @@ class _History:
 
         `marker_ms` is the time of the producer's last marker in `log`, if it has one."""
         if has_one_moment:
-            # The partition has the markers of all earlier decisions.
+            # The partition and the coordinator are from the same moment, so only the coordinator's latest decision can
+            # still lack its marker.
             known = [self.latest] if self.latest is not None and self.latest.state.is_prepared else []
         elif marker_ms is None:
-            # Without a marker, the open transaction is only known to be the producer's first if neither log has lost
-            # records. Otherwise retention may have deleted the marker.
+            # The producer has no marker here, so this seems to be its first transaction in the partition. That is only
+            # certain if neither the partition nor the coordinator's log has lost records to clean-up.
             known = self.decisions if self.complete_from_ms < 0 and log.log_start_offset == 0 else []
         else:
             known = self.decisions if self.complete_from_ms <= marker_ms else []

@@ -21,7 +21,7 @@ WORK_S_MIN = 0.002
 
 
 class Timer:
-    """The time of this computer."""
+    """The real clock and `sleep`, in an object that tests can replace."""
 
     def now_s(self) -> float:
         return time.monotonic()
@@ -31,7 +31,9 @@ class Timer:
 
 
 def yielding_to_clients(on_copied: OnCopied, journal: str, timer: Timer | None = None) -> OnCopied:
-    """Returns `on_copied` with pauses as long as the node writes to the directory `journal`."""
+    """Wrap the progress callback `on_copied`, so that it pauses the backup while clients write.
+
+    Writes of clients are detected by the modification times of the files in the directory `journal`."""
     timer = timer or Timer()
     began_s, last_write = timer.now_s(), _last_write(journal)
 
@@ -50,7 +52,9 @@ def yielding_to_clients(on_copied: OnCopied, journal: str, timer: Timer | None =
 
 
 def _last_write(directory: str) -> int:
-    """Returns when a file in `directory` was last written, in ns, or 0 if there is no file, as with flush=os."""
+    """The latest modification time of the files in `directory`, in nanoseconds.
+
+    Returns 0 if there is no file. For example, a node with the setting flush=os may have no journal files."""
     try:
         return max((entry.stat().st_mtime_ns for entry in os.scandir(directory)), default=0)
     except FileNotFoundError:  # the node may delete a file at this moment

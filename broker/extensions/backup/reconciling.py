@@ -1,13 +1,13 @@
 """Makes the restored partitions of a cluster fit together, if they were copied at different moments.
 
-1. Go back to `Manifest.moment_ms`, if there is one: drop the markers and the records of coordinators that are newer,
-   and what follows them. A transaction is then committed in all its partitions or in none, together with its offsets.
-   Only records that were written during the backup can be dropped: those that the segments in it do not have.
+1. Go back to `Manifest.moment_ms`, if there is one: truncate each log at its first transaction marker or coordinator
+   record from that time on. A transaction is then committed in all its partitions or in none, together with its
+   offsets. This drops only records that were written during the backup, and never those in the copied segments.
 2. End the transactions that no coordinator would end (`open_transactions.py`).
-3. Move groups back that stand beyond the end of a partition (`group_positions.py`).
+3. Lower the offsets of groups that are beyond the end of a partition (`group_positions.py`).
 4. Skip the producer ids that the cluster may have given out after the backup. Their producers may still run.
 
-It needs all nodes of the cluster: the processes of one service, or a single node.
+These steps need all nodes of the cluster: all processes of one `serve --processes`, or a single node.
 """
 
 from __future__ import annotations
@@ -56,7 +56,9 @@ class Reconciled:
 
 
 def is_whole_cluster(image: MetadataImage, node_ids: set[int]) -> bool:
-    """Whether `node_ids` are all nodes of the cluster. A cluster's only controller is not listed in the metadata."""
+    """Whether `node_ids` include every node that the metadata names.
+
+    They may include more, because the metadata does not list a controller that is the cluster's only one."""
     replicas = {each for topic in image.topics_by_id.values() for one in topic.partitions for each in one.replicas}
     return {*image.brokers, *image.members, *replicas} <= node_ids
 

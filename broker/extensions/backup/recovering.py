@@ -60,7 +60,8 @@ from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, ite
 from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
-# How many producer ids are skipped. Producers may have got an id although their records were deleted since.
+# How far the next producer id is set above the highest known one. A running producer can have a higher id than any that
+# is known, for example if its records were deleted, and no new producer may get the same id.
 PRODUCER_IDS_SKIPPED = 1_000_000
 
 
@@ -83,8 +84,8 @@ class FoundPartition:
         self.end_offset = batch.next_offset
         self.records += batch.record_count
         self.leader_epoch = max(self.leader_epoch, batch.partition_leader_epoch)
-        # Ignore the very high ids that set-up files choose for their producers. The cluster's counter must stay below
-        # them.
+        # Ignore the very high producer ids that programs may choose for themselves. The result decides which ids the
+        # brokers assign next, and those must stay below that range.
         if batch.producer_id < CHOSEN_PRODUCER_ID_MIN:
             self.producer_id = max(self.producer_id, batch.producer_id)
 
@@ -281,7 +282,7 @@ def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:
     for former in (
         incomplete,
         f"{data}/metadata",
-    ):  # an existing metadata log belongs to no cluster, as was checked before
+    ):  # safe to remove: `_require_lost_metadata` has checked that an existing metadata log has no cluster id
         if filesystem.exists(former):
             filesystem.remove_directory(former)
     create_first_log(filesystem, incomplete, image, properties.node_id)

@@ -149,7 +149,7 @@ def crc_of(path: str) -> int:
 
 
 def _where_damaged(backup: str, name: str) -> str:
-    """The error message for a damaged file. Only for a journal, which can be large, does it give the position."""
+    """The error message for a damaged file. For a journal file, which can be large, it includes the byte position."""
     directory, _, file = name.rpartition("/")
     position = 0
     if directory in (JOURNAL, METADATA) and file.endswith(".wal"):
@@ -193,8 +193,8 @@ def restore_backup(
         has_peers = len(read_metadata(filesystem, metadata).brokers) > 1
         if as_new_cluster:
             checked.missing = separate(checked.manifest, data, metadata)
-        # A node with flush=os or flush=interval writes the file BOOT_ID. Its journal is then missing or incomplete, so
-        # its partitions were not captured at one moment, and must be reconciled.
+        # The file BOOT_ID shows that a node ran with flush=os or flush=interval, so that its journal may lack records.
+        # Only a complete journal brings all partitions to the same moment. Without one, they must be reconciled.
         has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
         if has_peers or not has_journals:
             moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
@@ -244,16 +244,14 @@ def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) 
     return reconcile(directories, metadata, image, moment)
 
 
-# Turns a restored node into a cluster of its own.
-#
-# The node gets all partitions. Those that it had no replica of are empty, because their records are on other nodes.
+# --- a restored node as a cluster of its own -------------------------------------------------------------------------
 
 
 def separate(manifest: Manifest, data: str, metadata: str) -> list[str]:
-    """Change the restored data directory, with its metadata log in the directory `metadata`.
+    """Turn the node that was restored to `data` into a cluster of its own. `metadata` is its metadata log's directory.
 
-    The cluster gets another id, so that the node never joins its former cluster. Returns the partitions that are empty.
-    """
+    The cluster gets a new id, so that the node never joins its former cluster. All partitions are assigned to this
+    node. Returns those that it had no replica of: they are empty, because their records are on other nodes."""
     filesystem, cluster_id = OsFilesystem(), uuid_text(new_uuid())
     nodes = [manifest.node_id]
     image = begin_new_cluster(filesystem, metadata, nodes, partial(with_replicas_on, nodes, cluster_id))
@@ -304,7 +302,8 @@ def _end_mirrors(image: MetadataImage) -> list[MetadataRecord]:
             if copy.mirror != name:
                 continue
             states = {copy.state_of(index) for index in range(len(image.topics_by_id[copy.topic_id].partitions))}
-            # A topic in LOG_TRUNCATION cannot be paused, so it is stopped with the state FAILED.
+            # A mirrored topic cannot be paused while a partition is in the state LOG_TRUNCATION. Mark such a topic as
+            # FAILED instead, which also stops the copying.
             state = MirrorState.FAILED if MirrorState.LOG_TRUNCATION in states else MirrorState.PAUSED
             end = SetTopicState(name, [copy.topic_id], state, "this cluster began with a backup")
             records += decide_mirror_change(image, BrokerConfig.from_properties({}), end, new_uuid)[0]

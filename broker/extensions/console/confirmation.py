@@ -10,6 +10,7 @@ from millstream.broker.text import plain_text
 
 
 def require_name(form: Mapping[str, str], name: str) -> None:
-    # Nobody can type a line break or an invisible mark, so the name also counts as the page shows it.
+    # Also accept the name in the form in which the page shows it, because a user cannot type line breaks or invisible
+    # characters.
     if form.get("confirm", "").strip() not in (name, name.strip(), plain_text(name)):
         raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing has changed. To confirm it, type its name: {name}")

@@ -5,11 +5,11 @@
 | / | nodes, traffic, and what needs attention |
 | /nodes/ID | disk, largest partitions and settings of a node |
 | /topics | topics: `filter`, `sort`, `order`, `internal` |
-| /topics/NAME | messages, partitions and settings, see `message_query` |
+| /topics/NAME | messages, partitions and settings; `message_query` parses the parameters that choose messages |
 | /topics/NAME/groups | the consumer groups that read the topic |
-| /topics/NAME/send | a new message; `partition` and `offset` of one whose content it begins with |
+| /topics/NAME/send | the form for a new message, filled from the message at `partition` and `offset` if given |
 | /topics/NAME/download | the messages of a page as a file: `type` |
-| /topics/NAME/deletion | preview of what a deletion of messages loses: `before`, `partition`, `time`, `offset` |
+| /topics/NAME/deletion | preview of which messages would be deleted: `before`, `partition`, `time`, `offset` |
 | /topics/NAME/events | new messages as they arrive, as server-sent events |
 | /groups | consumer groups: `filter` |
 | /groups/NAME | members, and lag by partition |
@@ -177,7 +177,7 @@ class Console:
     ) -> HttpResponse:
         if not self._pages.can_change:
             raise HttpError(HTTPStatus.FORBIDDEN, "this console only shows the cluster (admin.console.changes.enable)")
-        # Only messages can have bytes that are not UTF-8.
+        # The two forms that send Kafka messages may contain arbitrary bytes. All other forms must be valid UTF-8.
         errors = "surrogateescape" if path[-1] in ("messages", "lines") else "strict"
         try:
             # On a thread, because parsing a form with a whole file of messages would block the event loop.

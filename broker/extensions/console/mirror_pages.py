@@ -1,4 +1,4 @@
-"""Mirrors: topics that are copied from other clusters, how far they are, and their control."""
+"""The pages about mirrors, which copy topics from other clusters: their progress, and the actions on them."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ ACTIONS = {
     "failover": "Fail over: promote without the source",
     "recover": "Recover failed partitions",
 }
-# The actions that nobody can undo, so they need a confirmation.
+# The actions that cannot be undone and so need a confirmation, each with the warning that the preview shows.
 FINAL = {
     "promote": "Copying ends: these topics become ordinary ones.",
     "failover": "Copying ends, also if the source has more records: these topics become ordinary ones.",
@@ -68,7 +68,8 @@ class MirrorList:
 class MirrorPlan:
     """The preview of a change to a mirror.
 
-    `topics` is the regular expression, and `concerned` are the topics that it finds.
+    `topics` is the regular expression with which the user chose topics, and `concerned` are the topics that match it.
+    `messages` say what the change would do, and `refusals` why it cannot be made.
 
     `messages` say what happens, and `refusals` why it is not possible."""
 

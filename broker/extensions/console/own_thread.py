@@ -1,7 +1,7 @@
-"""Runs work that waits for brokers on a thread of its own.
+"""Runs blocking Kafka client calls on a thread of their own, outside the node's pool of worker threads.
 
-In the node's pool of worker threads, such work could take all threads. The node needs one of them to check a large
-batch, so the work would wait for itself.
+Such calls could occupy every thread of the pool while they wait for this node's response. The node needs a thread of
+the pool to validate a large batch before it responds, so that would be a deadlock.
 """
 
 from __future__ import annotations
@@ -18,9 +18,10 @@ T = TypeVar("T")
 
 
 async def on_own_thread(work: Callable[[], T]) -> T:
-    """Returns the result of `work`. The caller limits how many run at the same time.
+    """Run `work` on a new thread, and return its result. The caller must limit the number of concurrent calls.
 
-    If the caller is cancelled, this waits for the thread first, so that its client is not closed while it is used."""
+    If the caller is cancelled, this first waits for `work` to end. Otherwise the caller could close a Kafka client that
+    `work` still uses."""
     thread = ThreadPoolExecutor(1, "console-client", initializer=run_on_any_core)
     running = asyncio.get_running_loop().run_in_executor(thread, work)
     thread.shutdown(wait=False)

@@ -1,4 +1,4 @@
-"""Finds what each address shows: its views, and the function that writes the page. console.py lists the addresses."""
+"""Maps each URL to the data of its page, and to the function that renders that data. console.py lists the URLs."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class _Overview:
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """A request for a page. `rest` is its path without the first part."""
+    """One HTTP request for a page. `rest` has the path segments after the first: ["orders"] for /topics/orders."""
 
     rest: Sequence[str]
     query: Parameters
@@ -350,8 +350,8 @@ class Pages:
         topics = [query["topic"]] if query.get("topic") else sorted({each.topic for each in group.partitions})
         plan = await plan_reset(visitor, group, topics, target, number or 0)
         if reason := unused_field(query, "to", target, TARGETS):
-            # The time or offset was filled in, but is not used. The HTML page is an error, so that the user corrects
-            # the form. Scripts may send all fields, so the JSON has the plan with a note.
+            # The user filled in a time or offset that the chosen target ignores. A browser gets an error page, so that
+            # the user corrects the form. A script may always send all fields, so JSON gets the plan with a note.
             plan.notes.append(as_sentence(reason))
             return Found([plan], partial(error_page, reason, ("groups", name, "reset"), HTTPStatus.BAD_REQUEST))
         return Found([plan], partial(reset_page, plan, group))

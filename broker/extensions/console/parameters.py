@@ -101,7 +101,9 @@ def pairs_of(parameters: Parameters, name: str, separator: str) -> list[tuple[st
 
 
 def headers_of(parameters: Parameters) -> list[tuple[str, str]]:
-    """The lines of the field `headers`. One space may follow the colon. All others belong to the header."""
+    """Parse the form field `headers`, which has one `name: value` per line.
+
+    One space after the colon is dropped. All other spaces are part of the name or value."""
     return [(name, value.removeprefix(" ")) for name, value in pairs_of(parameters, "headers", ":")]
 
 

@@ -1,4 +1,4 @@
-"""What changes for people when an access control entry is deleted, compared with all other entries."""
+"""Finds which permissions users lose or gain if one ACL is deleted and all other ACLs stay."""
 
 from __future__ import annotations
 

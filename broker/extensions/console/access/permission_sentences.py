@@ -8,8 +8,9 @@
 | where | `orders`, `orders*`, `every topic`, `group billing*`, `the cluster` |
 | from | nothing, or `from 10.0.0.7` |
 
-A name without a kind is a topic. A name with blanks is in quotation marks, and so is a `*` that belongs to a name.
-A topic whose name could mean something else needs its kind: `topic groups`.
+A name means a topic, unless a resource type such as `group` comes before it. A name that contains spaces or a literal
+`*` is in quotation marks.
+A topic whose name could mean something else needs the word `topic`: `topic groups`.
 Every entry has one sentence, and that sentence has no other meaning.
 """
 
@@ -49,7 +50,7 @@ _KINDS = {
 }
 THE_CLUSTER = "the cluster"
 _WILDCARD = "*"
-# Words that people hardly mean as the name of a topic, and what they probably mean.
+# Words that a user probably does not mean as a topic name, each with the wording to suggest instead.
 _AMBIGUOUS = {
     **dict.fromkeys(("group", "groups"), '"every group" or "group NAME"'),
     **dict.fromkeys(("topic", "topics", "all", "everything", "anything"), '"every topic"'),
@@ -96,7 +97,8 @@ def where(acl: Acl) -> str:
     kind = _KINDS.get(acl.resource, "cluster")
     if acl.pattern is PatternType.LITERAL and acl.name == _WILDCARD:
         return f"every {kind}"
-    # A name that ends with "." is quoted, because the dot could be a full stop. A prefix ends with `*`, so it is not.
+    # A name that ends with "." is quoted, because the dot could be read as the end of the sentence. A prefix needs no
+    # quotes for that reason, because `*` follows it.
     name = f"{_quoted(acl.name, ends='')}*" if acl.pattern is PatternType.PREFIXED else _quoted(acl.name)
     return name if acl.resource is Resource.TOPIC and name not in _AMBIGUOUS else f"{kind} {name}"
 
@@ -147,10 +149,12 @@ def acls_of(sentence: str) -> list[Acl]:
 
 
 def require_possible_topic(acl: Acl) -> None:
-    """Raises ValueError if the entry is for topics that cannot exist. Other clients can create such entries."""
+    """Raises ValueError if the ACL names a topic or prefix that no valid topic name can match.
+
+    The console refuses such an ACL as a likely mistake, although Kafka clients can create it."""
     if acl.resource is not Resource.TOPIC or (acl.name, acl.pattern) == (_WILDCARD, PatternType.LITERAL):
         return
-    # No topic is named "." or "..", but its name can begin like this.
+    # "." and ".." are invalid as topic names, but valid as prefixes.
     if acl.pattern is PatternType.PREFIXED and acl.name in (".", ".."):
         return
     if problem := topic_name_problem(acl.name):

@@ -1,4 +1,4 @@
-"""Access control lists in the console: the entries, what changes without one, and their changes."""
+"""Lists, creates, replaces and deletes ACLs for the console, and previews the effect of deleting one."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ Number = TypeVar("Number", bound=IntEnum)
 
 @dataclass(frozen=True, slots=True)
 class AclView:
-    """One access control entry. The words are those of `millstream acls list`."""
+    """One ACL as the page shows it. Operations and resource types are spelled as in `millstream acls list`."""
 
     principal: str
     host: str
@@ -93,7 +93,7 @@ def _acl_view(acl: Acl) -> AclView:
 
 
 async def acl_details(visitor: Visitor, form: Form) -> AclDetails:
-    """The entry with these fields, and what changes without it. Raises HttpError."""
+    """The ACL that `form` names, and which permissions would change if it were deleted. Raises HttpError."""
     image = visitor.view.whole(DESCRIBE_CLUSTER)
     acl, acls = _acl_of(form), image.acls
     if not visitor.view.has_authorizer or acl not in acls:
@@ -164,7 +164,7 @@ async def _delete(visitor: Visitor, acl: Acl) -> None:
 
 
 def _acl_of(form: Form) -> Acl:
-    """The ACL that a form names. Names are exact: a blank at the end belongs to another entry."""
+    """The ACL that a form names. Spaces around names are kept, because "a" and "a " name different ACLs."""
     for field in ("name", "principal"):
         required(form, field)
     return Acl(

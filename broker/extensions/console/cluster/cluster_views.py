@@ -29,8 +29,8 @@ SORT_KEYS: tuple[SortKey, ...] = ("name", "partitions", "records", "size", "rate
 class TopicRow:
     """One row in the list of topics.
 
-    `records_per_second`: written since an earlier visit, and None if there was none. `retention` is None if the visitor
-    may not see the settings."""
+    `records_per_second` is the write rate since an earlier page request read this topic, and None if none did.
+    `retention` is None if the visitor may not see the settings."""
 
     name: str
     partitions: int
@@ -76,7 +76,7 @@ class PartitionView:
 
 @dataclass(frozen=True, slots=True)
 class SettingView:
-    """One setting and its value. `default` is the value of topics without this setting."""
+    """One setting and its value. `default` is the value that applies if a topic does not override the setting."""
 
     name: str
     value: str | None
@@ -124,7 +124,9 @@ async def topic_list(visitor: Visitor, query: TopicQuery, reader: LogReader, sli
 
 
 def _matching_topics(visitor: Visitor, query: TopicQuery) -> Steps[tuple[list[TopicImage], int]]:
-    """The topics whose logs are needed for the page, and how many topics match."""
+    """The matching topics whose offsets and sizes the page must read, and the number of all matching topics.
+
+    If the sort order does not depend on offsets or sizes, only the topics that the page will show are returned."""
     text = query.text.lower()
     topics = []
     for topic in (yield from visitor.view.topics()):

@@ -1,8 +1,8 @@
-"""The limit of the speed with which partitions move.
+"""Sets and removes the replication throttle that limits how fast partitions move.
 
-Its settings stay when the moves are complete, and would then slow down replicas that catch up. So the node on which
-somebody has set the limit removes it. If that node has stopped meanwhile, the page about moves still shows the limit,
-and can remove it.
+The throttle settings do not expire when the moves are complete, and would then slow down replicas that catch up. So the
+node whose console set the throttle removes it afterwards. If that node has stopped meanwhile, the page about moves
+still shows the throttle, and a user can remove it there.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Moves partitions between nodes: the running moves, a preview of new ones, and their start."""
+"""The page for partition reassignments ("moves"): lists the running ones, and previews and starts new ones."""
 
 from __future__ import annotations
 
@@ -54,8 +54,10 @@ Node = Annotated[int, msgspec.Meta(ge=0, le=INT32_MAX)]
 
 @dataclass(frozen=True, slots=True)
 class RunningMoves:
-    """The first `MOVES_MAX` of the `found` partitions that move. `throttle`: how many bytes per second each node copies
-    at most."""
+    """The reassignments in progress.
+
+    `found` counts them, and `moving` has the first `MOVES_MAX`. `throttle` is the most bytes per second that each node
+    copies."""
 
     moving: list[Move]
     found: int
@@ -81,8 +83,9 @@ async def running_moves(visitor: Visitor, slices: Slices) -> RunningMoves:
 async def plan_moves(visitor: Visitor, parameters: Mapping[str, str], reader: LogReader, slices: Slices) -> MovePlan:
     """Plan moves for the preview.
 
-    With `topic`, it puts `replicas` replicas of each partition on `nodes`. With `drain`, it moves everything away from
-    a node. Otherwise it spreads all partitions evenly over all nodes. Raises HttpError."""
+    The URL parameters choose the plan. With `topic`, each partition of that topic gets the number of replicas in
+    `replicas`, on the nodes in `nodes`. With `drain`, all replicas leave the node with that id. Otherwise all
+    partitions are spread evenly over all nodes. Raises HttpError."""
     image = visitor.view.whole(ALTER_CLUSTER)
     if running := len(await slices.run(moving_partitions(image))):
         reason = f"partitions still move: {running}. Wait until they have moved, or cancel the moves"
@@ -138,10 +141,11 @@ def _nodes(text: str, available: list[int]) -> list[int]:
 
 
 async def move_partitions(visitor: Visitor, form: Mapping[str, str], limits: MoveLimits) -> None:
-    """Start the moves of a plan, or cancel moves. `replicas` is JSON: {"orders": {"0": [1, 2], "1": null}}.
+    """Start or cancel partition moves.
 
-    With `keep_number`, the number of replicas stays: it can have changed since the preview. With `throttle`, each node
-    copies at most so many bytes per second."""
+    The form field `replicas` is JSON with the new replicas, or null to cancel: {"orders": {"0": [1, 2], "1": null}}.
+    With the field `keep_number`, a move is refused if it would change the replication factor, which somebody may have
+    altered since the preview. The field `throttle` limits the bytes per second that each node copies."""
     try:
         wanted = msgspec.json.decode(form.get("replicas", ""), type=dict[str, dict[Partition, list[Node] | None]])
     except msgspec.DecodeError as error:

@@ -87,7 +87,9 @@ class NodeDetails:
 
 
 async def node_details(visitor: Visitor, node: NodeView, slices: Slices) -> NodeDetails:
-    """Read the disk, partitions and settings of a node. Raises HttpError if the visitor may see nothing of it."""
+    """Read the disk usage, partitions and settings of a node.
+
+    Raises HttpError if the visitor may describe neither the cluster nor the node's settings."""
     may_see_settings = visitor.may(DESCRIBE_NODE_SETTINGS)
     if not may_see_settings:
         visitor.require(DESCRIBE_CLUSTER)

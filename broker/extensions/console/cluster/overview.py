@@ -26,7 +26,7 @@ def overview_page(view: Overview, traffic: Sequence[Traffic], lags: HighestLags)
         attention = element("ul", *[element("li", problem) for problem in view.problems], class_="problem")
     else:
         attention = element("p", "All nodes are active, and all partitions are in sync.", class_="fine")
-    # Says how many partitions are internal. Otherwise one would look for them among the topics.
+    # The partition count includes internal topics, but the topic count does not. This note explains the difference.
     internal = element("small", f"{view.internal_partitions:,} internal") if view.internal_partitions else None
     totals = fact_list(
         ("Topics", element("a", number(view.topics), href="/topics")),

@@ -1,7 +1,7 @@
-"""Kafka Connect over its REST interface: connectors, their state, and their control.
+"""Reads and controls the connectors of Kafka Connect through its REST interface.
 
-`connect.url` names the workers. Its logins are only sent to them, and no error or page has them. A worker that is slow
-or gone costs a page at most `TIMEOUT_S`.
+The setting `connect.url` has the URLs of the workers. A user and password in a URL are sent only to that worker, and
+never appear in an error or on a page. A slow or unreachable worker delays a page by at most `TIMEOUT_S`.
 """
 
 from __future__ import annotations
@@ -20,16 +20,18 @@ from millstream.broker.extensions.console.connect.connector_settings import read
 from millstream.broker.network.http import HttpError
 
 TIMEOUT_S = 3.0
-# The time limit of a change. A restart answers only when the tasks have their new state.
+# The timeout of requests that change a connector. It is longer, because Connect answers a restart only after the tasks
+# have reached their new state.
 CHANGE_TIMEOUT_S = 15.0
-# Matches the names of secret settings. Connectors have passwords of their own in their settings.
+# Matches the names of connector settings whose values the pages hide, such as the password of a database.
 _SECRET_NAME = re.compile(
     r"password|passwd|pwd|passphrase|secret|token|credential|jaas|user\.info|(access|api)[._-]?key|private|\.key$", re.I
 )
 # Characters that the console refuses in the name of a new connector. Connect would create the connector, but since
 # Kafka 4.0 it refuses URLs with most of these characters. For braces, it reports an error after the creation.
 _UNUSABLE_IN_NAME = re.compile(r"[/\\%{}\x00-\x1f\x7f-\x9f\ud800-\udfff]")
-# A character takes up to 12 bytes in an address, and Connect allows 8 KB for the head of a request.
+# The longest name of a new connector. The name becomes part of URLs, where a character takes up to 12 bytes, and
+# Connect allows only 8 KB for the request line and headers.
 NAME_CHARACTERS_MAX = 500
 # Matches HTML tags, which are removed from the descriptions of connector settings.
 _TAG = re.compile(r"</?[a-z]+>")
@@ -181,7 +183,7 @@ class ConnectClusters:
     async def create(self, cluster: str, form: Mapping[str, str]) -> str:
         """Create a connector from a form. The fields are `name` and `settings`. Returns the name."""
         settings = _with_secrets(read_settings(form.get("settings", "")), {})
-        # Connect removes spaces around a name, too.
+        # Strip the name as Connect does, so that the returned name is the one that the connector gets.
         name = form.get("name", "").strip() or settings.get("name", "").strip()
         _check_new_name(name)
         await self._send(cluster, "POST", "/connectors", {"name": name, "config": {**settings, "name": name}})
@@ -279,7 +281,9 @@ def _tasks(tasks: Sequence[Mapping[str, Any]]) -> Iterable[TaskView]:
 
 
 def _setting(name: str, value: object) -> str:
-    """A value as the page shows it, with secrets hidden. `${file:…}` and the like only say where a secret is."""
+    """The value of a connector setting as the page shows it, with secrets hidden.
+
+    A placeholder such as `${file:…}` is shown, because it only refers to a secret that is stored elsewhere."""
     text = "" if value is None else str(value)
     return HIDDEN if _SECRET_NAME.search(name) and text and not text.startswith("${") else masked(text)
 

@@ -48,7 +48,8 @@ class WorkerError(Exception):
 class Worker:
     """An HTTP client for one Connect worker.
 
-    `name` is its address without the login. Several clusters can be behind one proxy, with different paths."""
+    `name` is the worker's URL without user and password. It includes the path, because several Connect clusters can be
+    behind one proxy and differ only in the path."""
 
     def __init__(self, url: str) -> None:
         scheme, _, rest = url.partition("://")

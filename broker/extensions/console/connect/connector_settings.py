@@ -22,7 +22,8 @@ def read_settings(text: str) -> dict[str, str]:
             continue
         name, found, value = line.partition("=")
         if found and name.strip():
-            # Keep spaces, which can be part of passwords and separators. Only `name = value` loses one after `=`.
+            # Keep the spaces in a value, because they can be part of a password or separator. Only if the line has a
+            # space before `=`, as in `name = value`, one space after `=` is removed.
             value = value.removeprefix(" ") if name.endswith(" ") else value
             settings[name.strip()] = value.strip() if name.strip() in _WITHOUT_SPACES else value
         else:

@@ -1,12 +1,13 @@
 """The console's only way to the cluster. Pages have no other access to the node, so they cannot forget a check.
 
-A page gets a `Visitor`, whose requests and whose view of the metadata have the permissions of one user. Only these
-readers use the permissions of the node, because they show more than a Kafka client could ask for:
+A page gets a `Visitor`, which stands for the logged-in user. Its requests and its view of the metadata are limited to
+that user's permissions. Only the classes below use the node's own permissions, because they show more than a Kafka
+client could ask for:
 
 | reader | what it returns |
 |---|---|
 | `Totals`, `TrafficHistory` | sums over the cluster, without names |
-| `LogReader`, `LagReader` | offsets, sizes and ages, for topics and groups that a page has got from its visitor |
-| `DeadLetters` | the failed jobs of a group, after it has checked the visitor |
+| `LogReader`, `LagReader` | offsets, sizes and ages, for topics and groups that the visitor was allowed to see |
+| `DeadLetters` | the failed jobs of a group, after it has checked the visitor's permissions |
 | `SchemaCache` | the schemas that the visitor's records name |
 """

@@ -1,4 +1,4 @@
-"""The blocking client of `broker/client`, on the connections of a visitor. A worker thread uses it."""
+"""Lets a worker thread use the blocking Kafka client of `broker/client` with the permissions of a console user."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ R = TypeVar("R", bound=Response)
 
 
 class BlockingClient(Client):
-    """Create it on the event loop's thread. Its requests raise HttpError if the visitor lacks a permission."""
+    """A Kafka client for a worker thread, whose requests the event loop sends on behalf of a console user.
+
+    Create it on the event loop's thread. Its requests raise HttpError if the user lacks a permission."""
 
     def __init__(self, connect: Connect, node_id: int, timeout_s: float) -> None:
         super().__init__(Bootstrap([], timeout_s))

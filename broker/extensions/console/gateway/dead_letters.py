@@ -1,7 +1,8 @@
-"""Reads the failed jobs of a share group, and gives them back.
+"""Reads a share group's failed jobs from its dead letter topic, and writes them back to their original topics.
 
-Both need the progress of earlier runs and the original records, which the visitor need not be allowed to read. So the
-requests have the permissions of the node, and the visitor is checked here.
+For both, the node must read the original records, and how far the dead letters were already written back. The console
+user (the visitor) may lack the permission for that. So the requests are sent with the node's permissions, and this
+module checks the visitor's permissions itself.
 """
 
 from __future__ import annotations
@@ -31,11 +32,13 @@ class DeadLetters:
         self._node = node
 
     async def first(self, visitor: Visitor, group: str, count: int, until_s: float) -> list[DeadLetter]:
-        """Up to `count` dead letters that were not yet written back to their topics. See `DeadLetterQueue.letters`."""
+        """Up to `count` dead letters that were not yet written back. Reading stops at the monotonic time `until_s`."""
         return await self._run(visitor, group, lambda queue: list(islice(queue.letters(until_s), count)))
 
     async def give_back(self, visitor: Visitor, group: str, wanted: str, count: int) -> Outcome:
-        """Write up to `count` letters back to their topics. `wanted` names one letter, or is empty for all."""
+        """Write up to `count` dead letters back to their original topics.
+
+        `wanted` is the name of one dead letter, such as jobs-failed-0@12, or empty for all."""
         visitor.require(READ_GROUP, f"{group}-redrive")
         loop = asyncio.get_running_loop()
 
@@ -45,7 +48,8 @@ class DeadLetters:
 
         def give(queue: DeadLetterQueue) -> Outcome:
             chosen = list(islice((letter for letter in queue.letters() if wanted in ("", letter.name)), count))
-            # Only the event loop may use the authorizer.
+            # Check that the visitor may write to the original topics. This function runs on a worker thread, but only
+            # the event loop may use the authorizer.
             asyncio.run_coroutine_threadsafe(check_sources({letter.source[0] for letter in chosen}), loop).result()
             return queue.give_back(chosen, lambda _: None)
 

@@ -36,7 +36,7 @@ class Gateway:
         self.dead_letters = DeadLetters(self._visitor(internal_session(services.node_id)))
 
     async def log_in(self, request: HttpRequest) -> Visitor:
-        """Raises HttpError if a login is needed, and the request has no valid one."""
+        """The user who sent `request`. Raises HttpError if a login is needed, and the request has no valid one."""
         return self._visitor(await self._logins.session(request))
 
     def _visitor(self, session: Session) -> Visitor:

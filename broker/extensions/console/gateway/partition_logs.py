@@ -28,7 +28,8 @@ from millstream.protocol.messages.replicas import (
 # How many partitions one page requests from other nodes.
 REQUESTED_MAX = 10_000
 DESCRIBE_LOG_DIRS_VERSION = 1
-# A list of more topics than this is sorted by cached sizes and offsets, which are up to `ORDER_AGE_MAX_S` old.
+# To sort a list of more topics than this, cached sizes and offsets are used instead of reading all of them for each
+# request. The cache is up to `ORDER_AGE_MAX_S` old.
 MANY_TOPICS = 1_000
 ORDER_AGE_MAX_S = 15.0
 # The shortest time between two stored readings of a topic's end offsets. Otherwise several browsers that refresh
@@ -50,10 +51,9 @@ class PartitionLog(NamedTuple):
 class PartitionLogs:
     """The offsets and sizes of many partitions.
 
-    `notes` say which partitions are missing, and why. Those without a leader are missing, too.
-
-    `records_per_second` is by topic. Only `LogReader.read_with_rates` fills it, for topics without missing partitions
-    that an earlier visit has read, too."""
+    `found` lacks partitions without a leader, and those for which `notes` give a reason. `records_per_second` has the
+    write rate by topic, and only `LogReader.read_with_rates` fills it. A topic has a rate if all its partitions were
+    found, and an earlier page request has read the topic, too."""
 
     found: dict[TopicPartition, PartitionLog] = field(default_factory=dict)
     records_per_second: dict[str, float] = field(default_factory=dict)
@@ -200,13 +200,14 @@ class WriteRates:
         self._topics[topic_id] = readings
         if len(readings) < 2:
             return None
-        # An unclean election can take back records.
+        # End offsets can fall after an unclean election. The rate must not become negative then.
         return max(0, records - readings[0].records) / (time_s - readings[0].time_s)
 
     def _forget(self, time_s: float) -> None:
         """Drop the readings of up to two topics that were not read for `AGE_MAX_S`.
 
-        `add` adds at most one topic per call, so the readings of deleted topics cannot pile up."""
+        `add` calls this each time, and adds at most one topic. So old entries, such as those of deleted topics, are
+        removed faster than new ones arrive."""
         for _ in range(2):
             oldest = next(iter(self._topics.values()), None)
             if oldest is not None and time_s - oldest[-1].time_s > AGE_MAX_S:

@@ -1,7 +1,8 @@
-"""What a user of the console may do, and what the requests for leaders and coordinators need.
+"""Checks the permissions of a console user, also for requests that the console sends to other nodes.
 
-Other nodes know only the login of this node. So such a request is checked here before it is sent, and its response is
-filtered here. The rules are those of the handlers. A request without a rule cannot be sent to another node.
+Requests for leaders and coordinators on other nodes use the login of this node, so those nodes cannot check the user.
+This module therefore checks such a request before it is sent, and filters its response, by the same rules as the
+request's handler. A request that `permissions_for` has no rule for cannot be sent to another node.
 """
 
 from __future__ import annotations
@@ -64,7 +65,9 @@ class Permissions:
         return is_allowed(self._services, self._context, permission, name)
 
     def require(self, permission: Permission, name: str = CLUSTER_NAME, api: int = ApiKey.METADATA) -> None:
-        """Raises HttpError. The audit log gets the decision, with the name of `api`."""
+        """Raises HttpError if the user lacks `permission` on the resource `name`.
+
+        The audit log records the decision as one about a request of the type `api`."""
         try:
             require(self._services, RequestContext(api, 0, 0, self._session), permission, name)
         except KafkaError as error:

@@ -14,8 +14,8 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
 from millstream.broker.services import Services
 
-# With more topics than this, the overview does not measure write rates. It only measures them in advance for the list
-# of topics, which must not slow down the overview.
+# With more topics than this, the overview does not measure write rates, because that would slow it down. It shows no
+# rates itself, and only measures them so that the list of topics has rates when it is first opened.
 RATES_MAX = 1_000
 
 

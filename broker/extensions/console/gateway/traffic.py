@@ -41,7 +41,7 @@ class TrafficHistory:
         self._sampling: asyncio.Task[None] | None = None
 
     def visit(self) -> Sequence[Traffic]:
-        """The samples so far, the oldest first."""
+        """Return the samples so far, the oldest first. Starts the sampling, or keeps it running."""
         loop = asyncio.get_running_loop()
         self._last_visit = loop.time()
         if self._sampling is None or self._sampling.done():

@@ -41,7 +41,7 @@ class TopicSettings:
         return topic_value(self._inherited, self.own, name)
 
     def with_defaults(self) -> list[tuple[DescribedConfig, DescribedConfig]]:
-        """Each setting, and the same one of a topic without settings of its own."""
+        """A pair for each setting: as it is for this topic, and as it would be if the topic overrode nothing."""
         return list(zip(describe_topic(self._inherited, self.own), describe_topic(self._inherited, {}), strict=True))
 
 

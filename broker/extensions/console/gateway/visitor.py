@@ -30,7 +30,7 @@ from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Pages with messages are also useful without the registry, so they do not wait longer for it.
+# How long a page of messages waits for the schema registry. After that, it shows the messages without their schemas.
 REGISTRY_TIMEOUT_S = 3.0
 
 R = TypeVar("R", bound=Response)
@@ -94,7 +94,7 @@ class Visitor:
         return self._connectors
 
     async def findings(self, slices: Slices) -> list[Finding]:
-        """What is wrong with the cluster, and with its nodes if the visitor may describe the cluster."""
+        """The problems of the cluster, and those of single nodes if the visitor may describe the cluster."""
         context = RequestContext(ApiKey.METADATA, 0, 0, self._session)
         if self.may(DESCRIBE_CLUSTER):
             return await everything_wrong(self._services, context, slices)

@@ -1,4 +1,4 @@
-"""Changes of a group: new offsets, with a preview, and its deletion."""
+"""Previews and resets the offsets of a group, and deletes a group or its offsets."""
 
 from __future__ import annotations
 

@@ -43,7 +43,7 @@ TARGETS = {
     Target.TIME: "At a time",
     Target.OFFSET: "At an offset",
 }
-# Rows of the tables on the page of a group.
+# The most rows in each table of a group's partitions or members.
 ROWS_MAX = 200
 # What a page says about groups that are not consumer groups.
 GROUP_TYPES = {

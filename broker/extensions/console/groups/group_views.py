@@ -205,7 +205,7 @@ class GroupReader:
         return found
 
     async def _complete(self, found: Sequence[_Found]) -> tuple[list[_Found], dict[TopicPartition, int]]:
-        """Add the partitions without a committed offset, and return the end offsets, too. See `LagReader.complete`."""
+        """Add to each group its partitions that have no committed offset. Also returns the partitions' end offsets."""
         groups, ends = await self._lags.complete([each.offsets for each in found])
         return [replace(each, offsets=offsets) for each, offsets in zip(found, groups, strict=True)], ends
 

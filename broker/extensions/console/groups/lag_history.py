@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 GROUPS_MAX = 500
 SAMPLES_MAX = 360
-# Several browsers must not fill the history with samples that are close together.
+# The shortest time between two samples of a group. Without it, several open browsers would quickly fill the history.
 INTERVAL_S = 4.0
 
 

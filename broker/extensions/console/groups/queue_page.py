@@ -1,4 +1,6 @@
-"""A share group as a queue: what waits, what is in work and what failed, and its control."""
+"""The page that shows a share group as a job queue, with its waiting, running and failed jobs.
+
+It can also pause the queue, and write failed jobs back to their topics."""
 
 from __future__ import annotations
 

@@ -134,7 +134,10 @@ def _document(text: str) -> object:
 
 @dataclass(frozen=True, slots=True)
 class _Comparison:
-    """The values at the path `steps` are compared with `wanted`. One of them has to match."""
+    """One comparison in a search by field, such as `total>50`.
+
+    `steps` is the path of the field, and can lead to several values, as in `items[].name`. The comparison holds if
+    `matches(value, wanted)` is true for at least one of them."""
 
     steps: list[str | int | None]
     matches: Callable[[object, str], bool]
@@ -184,12 +187,14 @@ def _is_equal(value: object, wanted: str) -> bool:
         other = msgspec.json.decode(wanted)
     except msgspec.DecodeError:
         return False
-    # In Python, True equals 1.
+    # Also compare the types, because in Python True equals 1, and a search for 1 must not find `true`.
     return isinstance(value, bool) is isinstance(other, bool) and value == other
 
 
 def _unquoted(wanted: str) -> str:
-    """The search text without its quotation marks. JSON escapes are decoded, as it may be pasted from a message."""
+    """The search text without its quotation marks.
+
+    JSON escapes are decoded, because the user may have copied the text from a JSON message."""
     if "\\" in wanted:
         with suppress(msgspec.DecodeError):
             return msgspec.json.decode(wanted, type=str)
@@ -206,9 +211,10 @@ def _has_part(expression: Expression) -> Callable[[object, str], bool]:
 
 
 def _ordered(compare: Callable[[Any, Any], bool]) -> Callable[[object, str], bool]:
-    """Numbers are compared as numbers. Text is compared by its letters, which is right for times such as 2026-01-31.
+    """Return a function that applies `compare`, such as `<`, to the value of a field and the search text.
 
-    Protobuf's JSON has 64-bit integers as text, so two integers are compared as numbers in any case."""
+    Numbers are compared numerically. Strings are compared by character, which also orders dates such as 2026-01-31. Two
+    strings that are both integers are compared numerically, because Protobuf's JSON has 64-bit integers as strings."""
 
     def matches(value: object, wanted: str) -> bool:
         if isinstance(value, str):

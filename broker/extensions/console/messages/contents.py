@@ -16,7 +16,8 @@ from millstream.protocol.records import Record
 # the screen of a phone.
 INDENTED_LEVELS_MAX = 12
 _VISIBLE = re.compile(r"\S")
-# The end of a string can be missing, because long ones are cut. The quantifiers `*+` do not backtrack, which is faster.
+# Matches one JSON token. The closing quote of a string is optional, because `indent` cuts long strings off. The
+# quantifiers `*+` do not backtrack, which is faster.
 _TOKEN = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?|[{}\[\],:]|[^\s{}\[\],:"]+')
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 
@@ -31,7 +32,7 @@ class Format(StrEnum):
     NULL = "null"
 
 
-# What a user can choose.
+# The formats in which a user can ask to see keys and values.
 CHOICES = (Format.AUTO, Format.JSON, Format.TEXT, Format.HEX)
 
 
@@ -52,7 +53,7 @@ class Content:
 
 
 def read_side(record: Record, side: Side, wanted: Format, characters_max: int | None, schemas: Schemas) -> Content:
-    """The key or the value, with its schema if it has one. Use it on a worker thread."""
+    """The record's key or value as text, decoded with its schema if it has one. Call it on a worker thread."""
     data = data_of(record, side)
     named = framed(data, record.headers, side)
     if data is None or named is None or wanted not in (Format.AUTO, Format.JSON):
@@ -95,7 +96,9 @@ def _document(text: str, characters_max: int | None) -> str:
 
 
 def _is_json(text: str) -> bool:
-    """Whether the text is valid JSON. It builds no objects, so that a long value does not delay other clients."""
+    """Whether the text is valid JSON.
+
+    It only validates. Building Python objects for a long value would hold the GIL, and delay the node's clients."""
     try:
         msgspec.json.decode(text, type=msgspec.Raw)
     except (msgspec.DecodeError, RecursionError):

@@ -31,7 +31,8 @@ _DOCUMENTS = (Format.JSON, Format.AVRO, Format.PROTOBUF)
 def json_lines(topic: str, messages: Sequence[Message]) -> bytes:
     """The messages as JSON lines. They are in offset order, so that an import keeps the last value of each key."""
     ordered = sorted(messages, key=lambda each: (each.partition, each.offset))
-    # A surrogate stands for a byte in the name of a header that is not UTF-8. It becomes an escape of JSON.
+    # If a header name is not UTF-8, its invalid bytes are surrogates here, which UTF-8 cannot encode.
+    # "backslashreplace" writes them as an escape like \udc80, which is valid JSON.
     return "".join([_json_line(topic, each) for each in ordered]).encode("utf-8", "backslashreplace")
 
 
@@ -67,7 +68,7 @@ def _cell(content: Content) -> str:
 
 
 def harmless(text: str) -> str:
-    """`text` for a cell that no spreadsheet executes."""
+    """`text` with an apostrophe before anything that a spreadsheet could execute as a formula."""
     return text if _NUMBER.fullmatch(text) else _FORMULA.sub(r"\1'\2", text)
 
 

@@ -13,8 +13,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 # The CPU time that one expression may use, summed over all texts that it searches.
 TIME_S_MAX = 2.0
-# How long a match may hold the GIL before it is repeated without the GIL. Most matches are faster, and releasing the
-# GIL for them would mean waiting to get it back on a busy node.
+# How long a match may run while it holds the GIL. A slower match is aborted, and run again with the GIL released. Most
+# matches are faster, and keeping the GIL saves them the wait to get it back on a busy node.
 LOCKED_S_MAX = 0.002
 
 

@@ -35,8 +35,8 @@ class Transaction(StrEnum):
 class Fetched:
     """The record batches of one partition in a fetch response. The last batch can be incomplete.
 
-    `aborted` lists the aborted transactions. It is None for data at or after the last stable offset, where transactions
-    are open, or wait for an earlier one."""
+    `aborted` lists the aborted transactions. It is None if the data was fetched with READ_UNCOMMITTED, from the last
+    stable offset or later. Such records belong to an open transaction, or come after the start of one."""
 
     data: bytes | memoryview
     aborted: Sequence[AbortedTransaction] | None = ()

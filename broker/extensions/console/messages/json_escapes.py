@@ -9,7 +9,8 @@ from functools import lru_cache
 
 # How many times escapes are decoded at most. JSON that is embedded in a JSON string is escaped once more per level.
 LEVELS_MAX = 3
-# Several escapes are decoded together, but not so many that other threads wait. A surrogate pair stays together.
+# Matches a run of JSON escapes, which are decoded in one call. The run is limited, because that call holds the GIL. The
+# two escapes of a surrogate pair count as one, so that they are never split.
 _ESCAPES = re.compile(
     rb'(?:\\(?:["\\/bfnrt]|u[dD][89abAB][0-9a-fA-F]{2}\\u[dD][c-fC-F][0-9a-fA-F]{2}|u[0-9a-fA-F]{4})){1,64}'
 )

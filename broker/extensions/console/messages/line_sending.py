@@ -29,10 +29,10 @@ from millstream.broker.security import WRITE_TOPIC
 from millstream.protocol.errors import KafkaError
 
 CLIENT_TIMEOUT_S = 10.0
-# Requests that send lines at the same time. Each needs a thread for as long as the brokers take.
+# How many requests may send lines at the same time. Each one occupies a thread until the brokers have answered.
 SENDERS_MAX = 2
-# The size limit of a file with lines. Form encoding can make it four times as large, see `MESSAGE_BYTES_MAX` of the
-# admin port.
+# The size limit of a file with lines. Form encoding can make the file four times as large, and the result must fit the
+# admin port's limit for a request body (`MESSAGE_BYTES_MAX`).
 FILE_BYTES_MAX = 1_000_000
 FORMATS = {InputFormat.VALUE: "A value", InputFormat.JSON: 'JSON: {"key": "7", "value": "paid"}'}
 

@@ -191,8 +191,8 @@ def _form(view: TopicDetails, query: MessageQuery, time: str) -> Html:
             element("a", "Newest", href=address("topics", view.summary.name, **parameters(query)), class_="button"),
             class_="bar search",
         ),
-        # On a phone, this element unfolds the fields after it. They are not inside, because wider screens always show
-        # them.
+        # On a phone, opening this `details` element shows the `div` of options after it. The `div` is not its child,
+        # because wider screens show the options even while it is closed.
         element("details", element("summary", _options_text(query, time)), class_="more options"),
         element(
             "div",

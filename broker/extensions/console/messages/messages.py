@@ -40,11 +40,11 @@ from millstream.protocol.records import Record
 
 MESSAGES_MAX = 200
 PARTITIONS_MAX = 50
-# How much one page reads, without and with a search.
+# The most bytes of records that are read to build one page, without and with a search.
 BYTES_MAX = 8 * 1024 * 1024
 SEARCH_BYTES_MAX = 64 * 1024 * 1024
-# Time limits for reading one page, without and with a search. A search gets less time, because it can go on with the
-# next page. Other pages are only useful if they are complete.
+# Time limits for reading one page, without and with a search. A search gets less time, because the user can continue it
+# on the next page. A page without a search is only useful if it is complete.
 SECONDS_MAX = 10.0
 SEARCH_SECONDS_MAX = 3.0
 # The limit of all keys and values in one download. Building the file needs several times as much memory.
@@ -65,8 +65,8 @@ Positions = Mapping[int, int]
 class MessageQuery:
     """Which messages a page shows. `partition` is None for all partitions.
 
-    The newest messages below the offsets `before` come first. With `offset`, `time_ms` or `since`, the oldest ones from
-    there on come first."""
+    By default the page goes backwards, newest first, from the end of the log or from the offsets in `before`. With
+    `offset`, `time_ms` or `since`, it goes forwards from that position, oldest first."""
 
     partition: int | None = None
     offset: int | None = None
@@ -134,8 +134,10 @@ class Messages:
 
 @dataclass(slots=True)
 class _Scan:
-    """How far one partition was read. All messages from `low` to `high` were examined. `found` has those that meet the
-    condition, in the order of the page. `start` and `end` are the ends of the log."""
+    """The progress of reading one partition for a page.
+
+    `start` and `end` are the partition's start and end offsets. The offsets from `low` to `high` were examined. `found`
+    has the messages among them that match the query, in the order of the page."""
 
     partition: int
     start: int
@@ -197,7 +199,8 @@ class _Reading:
         self._query = query
         self._search = Search(query, schemas)
         is_search = query.condition is not None
-        # Only a search stops when the client closes its side of the connection: some clients do so and still read.
+        # A search stops early if the HTTP client closes its side of the connection. Other reads ignore that, because
+        # some clients close their side after the request and still wait for the response.
         self._has_client_left = has_client_left if is_search else lambda: False
         self._bytes_left = SEARCH_BYTES_MAX if is_search else BYTES_MAX
         self._clock = asyncio.get_running_loop().time
@@ -273,7 +276,9 @@ class _Reading:
         return record.timestamp if self._query.is_newest else -record.timestamp
 
     def _rank(self, scan: _Scan) -> float:
-        """The greatest `_order` that an unread record of the partition can have."""
+        """The greatest sort key (`_order`) expected among the partition's unread records.
+
+        The partition with the greatest rank is read next, because it can have the next message of the page."""
         if scan.reached_ms is None:
             return inf
         return scan.reached_ms if self._query.is_newest else -scan.reached_ms
@@ -292,7 +297,8 @@ class _Reading:
         size_bytes = 0
         while next_offset < scan.low:
             if self._has_ended():
-                # Reading has to stop within the range. Discard its records: without its last ones, the page has a gap.
+                # The page must stop before the offsets from `first` to `scan.low` are all read. Discard what was found
+                # in them: the newest of these records are still unread, so the page would have a gap.
                 self._is_cut = True
                 return
             part = await self._read(scan, next_offset, scan.start, scan.low)
@@ -312,8 +318,9 @@ class _Reading:
         scan.range_length = max(1, min(length * RANGE_GROWTH, RANGE_BYTES // bytes_each))
 
     async def _read(self, scan: _Scan, offset: int, first: int, end: int, count_max: int | None = None) -> Part | None:
-        """The messages from `first` to `end` in the next batches, the first of which contains `offset`. None if the
-        partition cannot be read."""
+        """Fetch once at `offset`, and find the matching messages with offsets from `first` to `end` in the response.
+
+        Returns None if the partition cannot be read."""
         fetched = await self._client.fetch(scan.partition, offset)
         if fetched is None:
             scan.is_lost = True

@@ -1,13 +1,13 @@
-"""New messages: the page on which one writes them, also from an existing message, and the request to the partition.
+"""Sends messages from the console: the form for a new or edited message, and the Produce request.
 
-A key or value is written as one of these:
+The form has a format for the key and one for the value. The format decides which bytes the typed text becomes:
 
 | format | bytes |
 |---|---|
 | text | UTF-8 |
-| hex | those of hexadecimal digits |
-| text:HEADER, hex:HEADER | the same, with these hexadecimal digits in the header that names the schema |
-| schema:SUBJECT | JSON, in the format of the subject's latest schema |
+| hex | the bytes that the hexadecimal digits stand for |
+| text:HEADER, hex:HEADER | as text or hex; HEADER is the hexadecimal value of the header that names the schema |
+| schema:SUBJECT | the typed JSON, encoded with the subject's latest schema |
 | id:NUMBER | the same, with the schema that has this id |
 | guid:GUID | the same, with the schema that has this GUID. A header names it, and the data has no prefix |
 """
@@ -252,7 +252,8 @@ def sending_page(view: NewMessage) -> Html:
 
 async def send_message(visitor: Visitor, topic: TopicImage, form: Form) -> tuple[int, int]:
     """Returns the partition and offset of the new message."""
-    # The page always sends `value_format`. Scripts without it may send a value together with `is_null`.
+    # Refuse a value together with `is_null`, but only from the console's own form, which always has `value_format`. A
+    # script that leaves out that field may send both, and its value is ignored.
     if form.get("is_null") and form.get("value") and "value_format" in form:
         reason = 'nothing was sent, because there is a value and "No value (null)" is chosen. Remove one of them'
         raise HttpError(HTTPStatus.BAD_REQUEST, reason)
@@ -319,7 +320,7 @@ async def _produce(
 
 
 async def _content(visitor: Visitor, form: Form, name: Side) -> tuple[bytes, bytes | None]:
-    """The data, and the header that names its schema, if it needs one."""
+    """The bytes of the key or value in the form, and the value of the header that names its schema, or None."""
     # Browsers send line breaks as CR LF.
     text = form.get(name, "").replace("\r\n", "\n")
     written_as = form.get(f"{name}_format") or form.get("format") or TEXT
@@ -354,7 +355,9 @@ async def _find_encoder(visitor: Visitor, written_as: str) -> Encoder:
     loop = asyncio.get_running_loop()
 
     def version(number: int) -> ValueSchema | None:
-        """Look up the schema with the id `number` among the subject's versions. Runs on a worker thread."""
+        """The version of the subject `wanted` whose schema id is `number`, or None.
+
+        The encoder calls this on a worker thread, so the request to the registry is handed to the event loop."""
         finding = asyncio.run_coroutine_threadsafe(find_version(ask, str(wanted), number), loop)
         try:
             return finding.result(VERSION_TIMEOUT_S)

@@ -1,10 +1,7 @@
 """New messages of a topic as they arrive, as server-sent events.
 
-Each event is JSON: `html` has the new messages, the newest first, and `skipped` counts those that were left out so far.
-Its id says how far the topic was read. A browser sends it when it connects again, and gets the messages after that.
-An event of the type `refused` has the reason if the search cannot be done, and is the last one.
-A busy topic has more messages than a person can read. So each event has the last ones only, and following a topic takes
-about `BUSY_SHARE` of the node's time.
+A busy topic has more messages than a person can read, so each event has only the newest ones. The pauses between polls
+are chosen so that following a topic takes about the fraction `BUSY_SHARE` of the node's time.
 """
 
 from __future__ import annotations
@@ -28,14 +25,15 @@ from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 MESSAGES_PER_EVENT = 50
-# With a search, so many messages of each partition are examined for one event.
+# The most messages per partition that a search examines for one event.
 EXAMINED_PER_EVENT = 5_000
 INTERVAL_S = 0.5
-# The longest interval, for example while a node answers slowly.
+# The longest pause between two polls. The pause grows with the time that a poll took, such as on a slow node.
 INTERVAL_S_MAX = 5.0
 BUSY_SHARE = 0.005
-# After this many polls without a message, an SSE comment is sent, to detect a browser that has left. The first poll
-# also sends one if it finds nothing. It signals that every message written from then on is followed.
+# While polls find no message, a server-sent comment line is written once in this many polls. The write detects a
+# browser that has left. If the first poll finds nothing, it writes a comment too, which shows the client that the
+# stream has started.
 IDLE_EVENTS_MAX = 30
 # The longest event id. The id lists an offset per partition, and the browser sends it back in an HTTP header. So events
 # of a topic with very many partitions have no id.

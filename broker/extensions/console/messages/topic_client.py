@@ -59,8 +59,9 @@ class TopicClient:
         timestamp: int,
         isolation: IsolationLevel = IsolationLevel.READ_UNCOMMITTED,
     ) -> dict[int, int]:
-        """The first offset at or after `timestamp` in each partition, -1 if there is none. Or the offset that the
-        constants LATEST and EARLIEST stand for."""
+        """Send ListOffsets: the first offset at or after `timestamp` in each partition, or -1 if there is none.
+
+        With the `timestamp` EARLIEST or LATEST, the result has the start or end offsets."""
         by_leader: dict[int, list[int]] = {}
         for partition in partitions:
             by_leader.setdefault(self.topic.partitions[partition].leader, []).append(partition)
@@ -112,7 +113,7 @@ class TopicClient:
         return None
 
     async def produce(self, partition: int, batch: bytes) -> int | None:
-        """The offset of the first record, when all in-sync replicas have it. None if it was not written."""
+        """Produce `batch` with acks=all, and return its base offset. On failure, returns None and adds to `notes`."""
         request = produce_request({(self.topic.name, partition): batch}, acks=ACKS_ALL, timeout_ms=TIMEOUT_MS)
         leader = self.topic.partitions[partition].leader
         response = await self._send(leader, request, ProduceResponse, PRODUCE_VERSION, [partition])

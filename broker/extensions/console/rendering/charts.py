@@ -11,7 +11,7 @@ WIDTH, HEIGHT = 300, 60
 
 
 def chart(title: str, times_s: Sequence[float], values: Sequence[float], text: Callable[[float], str]) -> Html:
-    """A line through `values`, which are from these times. The scale begins at 0. `text` writes a value."""
+    """A line chart of `values` over `times_s`. The y axis begins at 0. `text` formats a value for the labels."""
     top = max(values, default=0)
     last = text(values[-1]) if values else ""
     length_s = times_s[-1] - times_s[0] if times_s else 0

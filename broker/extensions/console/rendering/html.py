@@ -12,9 +12,9 @@ from html import escape
 from urllib.parse import quote, urlencode
 
 EMPTY_ELEMENTS = {"br", "input", "link", "meta"}
-# Matches invisible characters. For Unicode, some of them are letters, such as the Hangul fillers.
-# Joiners belong to emoji and to Persian or Indian scripts. After a Latin letter, they only make two names look the
-# same.
+# Matches invisible characters, including some that Unicode counts as letters, such as the Hangul fillers. The
+# zero-width joiner and non-joiner match only after an ASCII character, where they just make two names look the same.
+# Elsewhere, emoji and Persian or Indian scripts need them.
 _INVISIBLE = re.compile(
     "[\x00-\x1f\x7f-\x9f\xad\u034f\u061c\u115f\u1160\u17b4\u17b5\u180b-\u180f\u200b\u200e\u200f\u2028-\u202e"
     "\u2060-\u206f\u2800\u3164\ufeff\uffa0\ufff0-\ufffb\ud800-\udfff\U000e0000-\U000e0fff]"
@@ -22,7 +22,7 @@ _INVISIBLE = re.compile(
 )
 _LINES = re.compile(r"([\r\n\t])")
 _LINE_BREAKS = {"\r", "\n", "\t"}
-# Matches control characters that HTML does not allow. Attributes have no escapes for them.
+# Matches control characters that HTML does not allow, even as character references. `_text` replaces them.
 _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
 _REPLACEMENTS = dict.fromkeys([*range(0x09), *range(0x0B, 0x20), 0x7F], "\N{REPLACEMENT CHARACTER}")
 
@@ -63,7 +63,7 @@ def join(*children: object) -> Html:
 
 def _typed(child: object) -> Html:
     """The content of a textarea. Invisible characters stay as they are, because the form sends the text back."""
-    # Browsers drop a line break at the start of a textarea, so add one to protect that of the text.
+    # Browsers drop the first line break of a textarea. Add one, so that a text that begins with a line break keeps it.
     return Html("\n" + escape(_text(str(child).replace("\r\n", "\n"))))
 
 

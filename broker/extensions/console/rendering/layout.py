@@ -22,13 +22,15 @@ NAVIGATION = (
 UNKNOWN = "–"
 # How often a page with changing numbers loads them again.
 REFRESH_S = 5
-# A list to choose from has at most this many partitions. With more, the page has a field for the number.
+# The most partitions in a drop-down list. If a topic has more, the user types the partition number instead.
 PARTITIONS_LISTED = 100
 
 
 def page(title: str, *content: object, section: str | None = None, searched: str = "") -> Html:
-    """A complete page. `section`: which link of the navigation is the current one. `searched`: the text in the field
-    that finds anything."""
+    """A complete HTML page.
+
+    `section` is the path of the navigation link to mark as current. `searched` is the text in the global search
+    field."""
     links = [
         element("a", name, href=f"/{path}", aria_current="page" if path == section else None)
         for name, path in NAVIGATION
@@ -121,9 +123,10 @@ def fact_list(*pairs: tuple[str, object]) -> Html:
 def table(columns: Sequence[str], rows: Iterable[Sequence[object]]) -> Html:
     """An HTML table.
 
-    The names of columns with numbers start with #. On a phone, each row is a block with these names."""
+    A `#` before a name in `columns` marks a numeric column, and is not shown. On a phone, each row is shown as a block,
+    with the column names as labels."""
     numeric = {place for place, name in enumerate(columns) if name.startswith("#")}
-    # A column of buttons has no name.
+    # A column without a name, such as one of buttons, gets an empty cell instead of a header cell.
     head = [
         element("th", name.lstrip("#"), scope="col", class_="number" if place in numeric else None)
         if name
@@ -144,7 +147,8 @@ def scrollable(content: Html) -> Html:
 def cells(row: Sequence[object], numbers: set[int], columns: Sequence[str]) -> Iterable[Html]:
     """The cells of a table row.
 
-    A phone shows the names of the columns in the cells. The first cell needs none, unless it is only a number."""
+    On a phone, each cell is labelled with its column's name, from the attribute `data-name`. The first cell usually
+    names the row, so it only gets a label if it is a bare number."""
     return [
         element(
             "td",
@@ -223,7 +227,7 @@ def hidden_fields(fields: Mapping[str, object]) -> list[Html]:
 
 
 def button(text: str, address: str, **fields: object) -> Html:
-    """A button that changes something at once. Its fields are hidden."""
+    """A button that posts `fields` to `address` when it is clicked, without a confirmation."""
     return element(
         "form", *hidden_fields(fields), element("button", text, class_="small"), method="post", action=address
     )
@@ -235,7 +239,7 @@ def confirmation(name: str) -> Html:
 
 
 def deletion(title: str, address: str, name: str, /, *explanation: object, **hidden: object) -> Html:
-    """Deletes something after one has typed its name. `hidden` are more fields of the form."""
+    """A form that deletes something after the user has typed its `name`. `hidden` are hidden fields of the form."""
     fields = (*explanation, *hidden_fields(hidden), confirmation(name))
     return action(title, address, *fields, button="Delete", is_dangerous=True)
 
@@ -267,7 +271,7 @@ def duration(seconds: float | None) -> str:
     if seconds < 1:
         return f"{seconds:.1f} s" if seconds else "0 s"
     for length, unit in ((86_400, "days"), (3_600, "h"), (60, "min")):
-        # "90 min" is more precise than "2 h".
+        # Use a unit only for two or more of it, because rounding would turn "90 min" into "2 h".
         if seconds >= 2 * length:
             return f"{seconds / length:,.0f} {unit}"
     return f"{seconds:.0f} s"

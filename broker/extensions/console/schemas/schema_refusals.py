@@ -1,7 +1,8 @@
 """Why the registry refused a schema as incompatible, in sentences that name the fields.
 
-The registry answers as Confluent's does, with codes and paths such as `/fields/2` or `#/Order/1`. Its answer also names
-the version and the level. Both schemas are compared again here, because only they have the names of the fields.
+Like Confluent's, the registry reports only codes and paths such as `/fields/2` or `#/Order/1`, with the conflicting
+version and the compatibility level. The field names are only in the schemas. So this module compares the new schema
+with that version again.
 """
 
 from __future__ import annotations
@@ -134,7 +135,8 @@ def _avro_reasons(reading: _Reading) -> Iterator[str]:
         for problem in avro_problems(outer_reader, outer_writer):
             reader, writer, inner_names = _follow(outer_reader, outer_writer, problem.path)
             names = [*outer_names, *inner_names]
-            # Avro only says that a union lacks a branch, also if the reason is a field of a record in it.
+            # If a field of a record inside a union is incompatible, the check only reports that the union lacks a
+            # branch. To name the field, find the reader's branch for the writer's type, and compare those two.
             branch = _same_branch(reader, writer) if problem.kind == "MISSING_UNION_BRANCH" else None
             if branch is None or writer is None:
                 yield f"{_field(names)} {_avro_reason(problem, _Reading(reader, writer, reading.is_backward))}"
@@ -240,7 +242,8 @@ def _protobuf_field(file: Any, steps: Sequence[str]) -> str | None:
             name = next((each.name for each in fields if each.number == int(step)), None)
             if name is None:
                 return None
-            # If the path goes on after this field, it leads into an imported message. Its field is named by number.
+            # If the path goes on after this field, it leads into a message from an imported file. The field names of
+            # that message are unknown here, so the text gives the inner field's number.
             inner = f"Number {steps[-1]} in the field" if steps[-1].isdecimal() and steps[place + 1 :] else "The field"
             return f"{inner} {'.'.join([*names, name])} (number {step})"
         if message := next((each for each in messages if each.name == step), None):

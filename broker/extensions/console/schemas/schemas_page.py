@@ -50,7 +50,7 @@ async def subject_list(ask: AskRegistry | None, text: str) -> SubjectList:
     subjects = []
     for name in names[:SUBJECTS_MAX]:
         latest = await ask(f"/subjects/{quote(name, safe='')}/versions/latest", "")
-        # A subject can be deleted meanwhile.
+        # Skip a subject that cannot be read, such as one that was deleted after the names were listed.
         if latest is not None:
             kind = latest.get("schemaType", "AVRO")
             subjects.append(SubjectView(name, latest["version"], latest["id"], kind, latest["schema"]))

@@ -1,4 +1,4 @@
-"""A subject of the schema registry: two of its versions side by side, and new versions."""
+"""The page of a schema registry subject: compares two of its versions side by side, and registers new versions."""
 
 from __future__ import annotations
 
@@ -50,7 +50,9 @@ class SubjectVersions:
 
 
 async def subject_versions(ask: AskRegistry | None, subject: str, parameters: Mapping[str, str]) -> SubjectVersions:
-    """The versions `left` and `right`, or else the last two. Raises HttpError."""
+    """Load the two versions to compare, which the URL parameters `left` and `right` name. Raises HttpError.
+
+    By default, `right` is the latest version, and `left` is the one before `right`."""
     path = f"/subjects/{quote(subject, safe='')}/versions"
     versions = None if ask is None else await ask(path, "")
     if ask is None or not versions:
@@ -226,8 +228,10 @@ def common_lines(left: Sequence[str], right: Sequence[str]) -> tuple[set[int], s
 
 
 def equal_parts(kept_left: set[int], kept_right: set[int]) -> list[tuple[int, int, int]]:
-    """Parts of at least `FOLDED_LINES_MIN` equal lines, without the lines next to a difference. Each one has its place
-    in both texts, and its length. The arguments are the result of `common_lines`."""
+    """The runs of equal lines that the diff folds away, as (left index, right index, length).
+
+    A run leaves out `LINES_AROUND_CHANGE` lines at each end, and must still have `FOLDED_LINES_MIN` lines. The
+    arguments are the result of `common_lines`."""
     parts = []
     pairs = list(zip(sorted(kept_left), sorted(kept_right), strict=True))
     begin = 0

@@ -1,9 +1,9 @@
-"""Duplicates topics: their settings at once, and their messages in the background if wanted.
+"""Duplicates a topic: creates a new one with the same settings, and optionally copies the messages in the background.
 
-The messages of each partition are written in their order, up to the end that it had at the beginning. Keys, headers and
-times stay. Messages of open and aborted transactions are left out. The writer is idempotent, so nothing is written
-twice when a leader moves. The work takes at most half of the time, so that clients are served meanwhile. Its
-progress is in the memory of this node: it ends with the node.
+Each partition is copied in order, up to the end offset that it had when the copy began. Keys, headers and timestamps
+are kept. Messages of open and aborted transactions are left out. The producer is idempotent, so nothing is written
+twice when a leader moves. The copy pauses for at least half of the time, so that clients are served meanwhile. Its
+progress is only in this node's memory, so a copy does not continue after a restart.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, R
 
 logger = logging.getLogger(__name__)
 
-# How many topics this node duplicates at the same time, and of how many duplicates it remembers the result.
+# The most topics that this node copies at the same time, and the most copies whose progress or result it remembers.
 RUNNING_MAX = 2
 KEPT_MAX = 20
-# How long the page of a new topic says that it is complete.
+# How long after a successful copy the new topic's page still reports that copy.
 SHOWN_S = 600.0
 # The size of a batch before compression, unless the topic only accepts smaller ones.
 BATCH_BYTES = 512 * 1024
@@ -87,7 +87,9 @@ class Duplicates:
         duplicate.stop()
 
     async def begin(self, visitor: Visitor, source: TopicImage, form: Mapping[str, str]) -> str:
-        """Create the topic `to` with the settings of `source`, and its `messages` if wanted. Returns the name."""
+        """Create a topic with the settings of `source`, and return its name, which is in the form field `to`.
+
+        If the field `messages` is set, this also starts copying the messages in the background."""
         # Handle one request at a time, so that concurrent requests cannot exceed RUNNING_MAX.
         async with self._beginning:
             return await self._begin(visitor, source, form)
@@ -116,7 +118,7 @@ class Duplicates:
         )
         response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
         check(response.topics[0])
-        # Stop a duplicate that was filling a deleted topic with the same name.
+        # A topic with this name may have been deleted while messages were being copied to it. Stop that old copy.
         if name in self._duplicates:
             self._duplicates.pop(name).stop()
         if with_messages:
