@@ -1,11 +1,12 @@
 """Copies the number of partitions and the settings of topics.
 
-`setting_rules.py` finds the differences. A setting that was removed at the source is removed here, too, unless it was
-changed here, or this node was started in between. Then nobody knows whose setting it is, so it is reported. But the
-settings that decide what a topic deletes always get the value of the source.
+`setting_rules.py` finds the differences. A setting that was removed at the source is also removed from the copy. There
+are two exceptions: the copy's value was changed on this cluster, or this node has restarted since the source had the
+setting. An operator may then have set it on purpose, so it is only reported. The cleanup policy and the settings for
+retention and compaction always get the source's value.
 
-A setting counts as removed when the source has shown its default for some time (`absences.py`). If an answer lacks the
-setting or the topic, nothing follows from that.
+A setting counts as removed when the source has shown its default for some time (`absences.py`). A response that lacks
+the setting or the topic does not count as a removal.
 """
 
 from __future__ import annotations
@@ -39,7 +40,9 @@ ONLY_HERE = (
 
 
 async def sync_partitions(run: MirrorRun) -> None:
-    """Add partitions. Their leaders copy them from the first offset on."""
+    """Add partitions to each copy that has fewer than its source topic.
+
+    The leaders of the new partitions then copy their records from the first offset on."""
     image = run.image
     missing = {}
     for topic in run.topics():
@@ -84,7 +87,9 @@ class _SettingsCopier:
         self._remarks = Remarks()
 
     def copy_all(self, described: Mapping[str, Configs]) -> None:
-        """Copy the settings of all topics. `described` has those of the source, by the name of the copy."""
+        """Copy the settings of all topics.
+
+        `described` maps the name of each copy to the settings of its source topic."""
         run = self._run
         former = run.source.topic_settings
         absent = {
@@ -103,7 +108,10 @@ class _SettingsCopier:
         self._remarks.report(run.skip)
 
     def _remove(self, name: str, configs: Configs, gone: Collection[str]) -> bool:
-        """Remove the settings that are gone at the source. Returns whether there were any."""
+        """Remove from the copy `name` the settings in `gone`, which were removed at the source.
+
+        A setting stays if its value was changed on this cluster, or if it decides what the topic deletes. Returns
+        whether there was a setting to remove."""
         run = self._run
         known, former = run.image.topic_configs(name), run.source.topic_settings.get(name, {})
         removed = [each for each in gone if each not in DELETING and known.get(each) == former[each]]
@@ -123,8 +131,8 @@ class _SettingsCopier:
     def _in_effect(self, names: Collection[str], changed: Collection[str]) -> dict[str, Configs]:
         """The effective settings of each copy in `names`.
 
-        Only one of the topics with identical overrides is described. Topics in `changed` are each described, because
-        the metadata image may not have their change yet."""
+        Topics with identical overrides have the same effective settings, so DescribeConfigs asks for only one of them.
+        It asks for every topic in `changed`, because the metadata image may not show their new overrides yet."""
         image = self._run.image
         examples: dict[object, str] = {}
         alike = {

@@ -1,8 +1,10 @@
-"""Compares both sides of a mirror as a client sees them. It changes nothing, and uses no counter of the mirror.
+"""Compares a mirror's source and target cluster by reading both as a client. It changes nothing.
 
-It takes three things from the mirror: its settings, the offsets at which copies were promoted, and for an outgoing
-mirror the table of offsets, which only says where to look. The command line runs all of it. A node runs `spot_check`
-for `sync` and `promote`.
+It does not trust the mirror's own counters. It uses only the mirror's settings and the offsets at which copies were
+promoted. For an outgoing mirror, it also uses the offset table, which maps source offsets to target offsets, to find
+the records to compare.
+
+The command line runs all checks. A node runs only `spot_check`, for `sync` and `promote`.
 """
 
 from __future__ import annotations
@@ -63,7 +65,8 @@ SPOT_S_MAX = 5.0
 SAMPLE_BYTES_MAX = 4 * 1024 * 1024
 READS_ALL = "`millstream mirrors verify` without --sample compares everything"
 COMPACTION_LAG = "min.compaction.lag.ms"
-# The kinds of remarks that mean "could not be read". They are listed as unchecked, and not as differences.
+# Findings of these kinds mean that something could not be read. The report lists them as unchecked, and not as
+# differences.
 _UNREAD_KINDS = (UNREAD, "acls", "group settings")
 
 
@@ -175,7 +178,9 @@ class Verifier:
     # --- records ----------------------------------------------------------------------------------------------------
 
     def _pairs(self, differs: Skip) -> list[tuple[Side, Side]]:
-        """The partitions that can be read on both sides."""
+        """Each source partition paired with its copy, if both have a leader.
+
+        `differs` is called for each topic whose copy has too few partitions."""
         target_name, partitions = self._settings.target_name, []
         counts = partition_counts(self._target, list(map(target_name, sorted(self._topics))))
         originals = partition_counts(self._source, sorted(self._topics))
@@ -186,7 +191,8 @@ class Verifier:
             if copied < count:
                 differs("topic", name, f"it has {count} partitions at the source, and {copied or 'none'} at the copy")
             partitions += [(name, index) for index in range(min(count, copied))]
-        # Load the table of offsets before the end offsets, so that both sides have all records that it lists.
+        # Read the table that maps source offsets to target offsets first, and the end offsets after it. Otherwise the
+        # table could list records beyond those end offsets.
         _ = self._table
         targets = _sides(self._target, [(target_name(name), index) for name, index in partitions])
         sources, pairs = _sides(self._source, partitions), []
@@ -253,7 +259,7 @@ class Verifier:
                 self._differs(
                     RECORDS, str(source.log), f"the copy ends at offset {target.end}, and was promoted at {end}"
                 )
-            return  # `LateRecords` reads the rest
+            return  # `LateRecords` handles the records that the source got after the promotion
         elif target.end > source.end:
             why = f"the copy ends at offset {target.end}, and the source at {source.end}"
         elif target.end < source.end and (end := target.log.end()) < source.end:
@@ -326,14 +332,17 @@ class Verifier:
         if self._is_outgoing:
             translated = Translator(self._settings, self._table, self._differs, self._source, self._target)(one, wanted)
             if translated is None:
-                return  # nothing was copied of this partition: it is empty, or the record check reports it
+                # Nothing of this partition was copied. Either it is empty, or `check_records` reports the missing
+                # records.
+                return
             wanted = translated
-        # Cap the expected offset at the promotion. Later offsets of the source belong to records that were never copied
-        # from it.
+        # The copy's position is not expected to pass the offset at which the copy was promoted, because the source's
+        # records from there on were not copied.
         found = ours[target.partition].start if target.partition in ours else None
         promoted = self._promoted.get(target.partition, math.inf)
         name, wanted = "{} in {}-{}".format(group, *one), int(min(wanted, promoted))
-        # Report finished jobs that the copy would deliver again, unless the group has already read past them there.
+        # A share group can have finished records beyond its start offset, and the copy would deliver them again. Report
+        # them, unless the group's position at the copy is already past that start offset.
         if position.finished != 0 and wanted < promoted and (found is None or found <= wanted):
             remarks = self.report.unchecked if position.finished is None else self.report.differences
             remarks.append(Skipped(FINISHED_JOBS, f"of {name}", why_repeated(position)))
@@ -356,8 +365,9 @@ def _expired_before_ms(
         return -math.inf
     retention_bytes = theirs.get("retention.bytes", "")
     is_limited = retention_bytes.isdecimal() and retention_bytes == ours.get("retention.bytes")
-    # Retention by size deletes records of any age, so every missing record is excused. It leaves at least
-    # `retention.bytes`, so this only applies to a copy that is still that large, or that compaction may have shrunk.
+    # Retention by size deletes records of any age, so it can explain any missing record. But it leaves at least
+    # `retention.bytes`. So accept this explanation only if the copy is still that large, or is compacted and may have
+    # shrunk since.
     if is_limited and ("compact" in theirs[POLICY] or target_has_bytes(int(retention_bytes))):
         return math.inf
     retention_ms = theirs.get("retention.ms", "")

@@ -33,7 +33,8 @@ class NewestValues:
     def __init__(self, hashes: range, keys_max: int) -> None:
         self.postponed: list[range] = []
         self._hashes, self._keys_max = hashes, keys_max
-        # For each side, by the hash of a key: the hash of its newest value, followed by the bits of its offset.
+        # One dict for the source and one for the copy. Each maps the hash of a key to one int, with the hash of the
+        # newest value in the high bits and that record's offset in the low bits.
         self._newest: list[dict[int, int]] = [{}, {}]
 
     def note(self, side: int, record: Record) -> None:
@@ -79,11 +80,14 @@ class Lone(NamedTuple):
 
 
 class LoneRecords:
-    """The records of a sample that only one side has, as long as no later record is known to have their key."""
+    """Tracks the sampled records that are only at the source or only at the copy.
+
+    A record is dropped from here once a later record with its key is found, because compaction then explains its
+    absence."""
 
     def __init__(self) -> None:
         self._lone: dict[int, Lone] = {}
-        # For each side: all records from this offset on were searched.
+        # For the source and for the copy: the offset from which `search` has read the partition to its end.
         self._searched = [sys.maxsize, sys.maxsize]
 
     def note(self, records: Sequence[Record | None], shift: int) -> None:
@@ -95,7 +99,7 @@ class LoneRecords:
                 self._lone.pop(hash(record.key), None)
                 if records[1 - side] is None:
                     offset = record.offset - side * shift
-                    # Compaction removes tombstones and records without a key also without a later record.
+                    # Compaction can remove a tombstone or a record without a key even if no later record replaces it.
                     is_passing = record.value is None or record.key is None
                     self._lone[hash(record.key)] = Lone(side, (offset, offset + shift), is_passing)
 

@@ -1,7 +1,8 @@
 """Compares the committed records of a partition and its copy: key, value, headers and timestamp.
 
-In a compacted topic, a record that only one side has can be right (`verify_compacted.py`). Likewise, the copy may have
-deleted records that the source is about to delete.
+Source and copy clean their logs at different times, so not every missing record is a difference. In a compacted topic,
+either side may have removed a record that the other still has (`verify_compacted.py`). And retention may have deleted
+records from the copy that the source is about to delete.
 """
 
 from __future__ import annotations
@@ -55,9 +56,10 @@ class Side(NamedTuple):
 
 
 def stretches_of(runs: Sequence[Run], start: int) -> list[Stretch]:
-    """The offset ranges of source and copy to compare, from the offset table of an outgoing mirror.
+    """The pairs of offset ranges to compare for an outgoing mirror, whose copy has other offsets than the source.
 
-    The source has deleted the records before `start`."""
+    Each of `runs` says that some consecutive source offsets were copied to consecutive target offsets. The source has
+    deleted the records before `start`."""
     found, source, target = [], start, runs[0].target if runs else 0
     for run in runs:
         if max(start, source) < run.source or (start <= source and target < run.target):
@@ -89,7 +91,10 @@ def sampled(stretches: Sequence[Stretch], count: int, offsets: int) -> list[Stre
 
 
 class Cleanup(NamedTuple):
-    """What a topic may remove: the records before a time, and older values of a key after `compaction_lag_ms`."""
+    """Which records a topic's cleanup policy may have removed.
+
+    Retention may have deleted records with a timestamp before `expired_before_ms`. If `is_compacted`, compaction may
+    have removed replaced values that are older than `compaction_lag_ms`."""
 
     is_compacted: bool = False
     expired_before_ms: float = -math.inf
@@ -113,7 +118,8 @@ class Comparison:
         self.compared = 0
         # How many records retention has deleted at the copy, but not yet at the source.
         self.expired = 0
-        # Records of a sample that only one side has. Compaction may or may not have removed them from the other one.
+        # How many sampled records are only at the source or only at the copy, where it is unknown whether compaction
+        # explains their absence.
         self.in_doubt = 0
         self._match = match
         self._sides = source, target
@@ -189,7 +195,9 @@ class Comparison:
             self._add(MISSING if theirs is None else EXTRA, only.offset)
 
     def _is_lost(self, stretch: Stretch, ours: Record | None, theirs: Record | None) -> bool:
-        """Whether the copy lacks a record that is too young for compaction."""
+        """Whether the copy lacks a source record that compaction cannot have removed.
+
+        Compaction keeps all records that are younger than min.compaction.lag.ms."""
         if ours is None or theirs is not None or not stretch.is_aligned or not self._compaction_lag_ms:
             return False
         return ours.timestamp > time.time() * 1000 - self._compaction_lag_ms
@@ -208,8 +216,8 @@ class Comparison:
             return zip_longest(filterfalse(self._is_expired, source), filterfalse(self._is_expired, target))
         if self._is_compacted or not (target_is_cut or source_is_cut):
             return zip_longest(source, target)
-        # One side has deleted its first records, and offsets do not correspond. So count both sides and align their
-        # ends.
+        # The source or the copy has deleted the first records of this range, and the records cannot be paired by
+        # offset. Both ranges end with the same record, so count their records and skip the surplus at the start.
         ours, theirs = (sum(1 for _ in records) for records in self._read(stretch))
         if theirs > ours and source_is_cut:
             target = islice(target, theirs - ours, None)

@@ -1,8 +1,10 @@
 """Writes JSON as Avro.
 
-The value of a union is either written plainly, or with the name of its type, as in Avro's own JSON: `"a@b.c"` or
-`{"string": "a@b.c"}`. A plain value belongs to the first branch that fits. Where a map or a record of the union would
-take the named form, too, there is a third one: `{"@type": "string", "value": "a@b.c"}`.
+The value of a union can be written in three ways:
+- Plain: `"a@b.c"`. The value belongs to the first branch that accepts it.
+- With the name of its type, as in Avro's own JSON: `{"string": "a@b.c"}`.
+- As `{"@type": "string", "value": "a@b.c"}`, where the second way could also mean a map or record of the union.
+Dates, times and decimal numbers are text, or the numbers that Avro stores.
 
 Dates, times and decimal numbers are text, or the numbers that Avro stores.
 """
@@ -31,7 +33,8 @@ _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN, traps=[])
 DURATION = struct.Struct("<III")
 DURATION_PARTS = ("months", "days", "milliseconds")
 DECIMAL_DIGITS_MAX = 4000
-# How deep a value is compared with the branches of a union. Without a limit, recursive types take exponential time.
+# How many levels of a nested value are checked to choose its branch of a union. Without a limit, recursive types take
+# exponential time.
 COMPARED_LEVELS_MAX = 6
 TEXT_IN_ERRORS_MAX = 100
 NAMES_IN_ERRORS_MAX = 20
@@ -63,16 +66,17 @@ _TIME_FORMS = {
 
 
 def encode_avro(schema: AvroType, value: Any) -> bytes:
-    """Encode a JSON value as Avro. Raises ValueError, which names the field and says what to type."""
+    """Encode a JSON value as Avro. Raises ValueError, which names the wrong field and says what it accepts."""
     out = bytearray()
     _write(out, schema, value, "")
     return bytes(out)
 
 
 def keeps_type(schema: AvroType, former: AvroType, value: Any) -> bool:
-    """Whether `schema` writes `value` with the same named types as `former`, and rounds its numbers no more.
+    """Whether `value` keeps its types if it is written with `schema` instead of `former`.
 
-    `value` must be valid for both schemas."""
+    Its records, enums and fixed types must keep their names, and its numbers must not lose more precision than with
+    `former`. `value` must be valid for both schemas."""
     former, content = _write_union(bytearray(), former, value, "") if former.branches else (former, value)
     schema, value = _write_union(bytearray(), schema, value, "") if schema.branches else (schema, value)
     # As for Avro's readers, the namespace does not count.
@@ -216,7 +220,9 @@ def _branches_to_try(schema: AvroType, value: Any) -> list[int]:
 
 
 def _change(kind: str, number: float) -> int:
-    """How much storing `number` as `kind` changes it: 0 not at all, 1 an integer becomes a float, 2 or 3 it rounds."""
+    """A rank of how much `number` changes when it is stored as the Avro type `kind`.
+
+    0: unchanged. 1: an integer becomes an equal float. 2: rounded to a double. 3: rounded to a 32-bit float."""
     if kind not in ("float", "double") or number != number:
         return 0
     with suppress(OverflowError, InvalidOperation):
@@ -227,7 +233,10 @@ def _change(kind: str, number: float) -> int:
 
 
 def _may_fit(schema: AvroType, value: Any, levels: int = COMPARED_LEVELS_MAX) -> bool:
-    """False only if `_write` refuses the value. What lies deeper than `levels` is taken to fit."""
+    """A quick check whether `value` may be valid for `schema`.
+
+    False is certain, but `_write` can still refuse the value after True. Only `levels` levels of nesting are checked.
+    """
     if not levels:
         return True
     if schema.kind == "union":
@@ -279,9 +288,9 @@ def _stored_number(schema: AvroType, value: Any) -> Any:
 
 
 def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
-    """The bytes that Avro stores for a value.
+    """The bytes that Avro stores for a value of a bytes or fixed type. None if the value is not valid for it.
 
-    As in Avro's own JSON, each character of a text is a byte. None if that is impossible."""
+    As in Avro's own JSON, each character of a text stands for one byte."""
     logical = schema.properties.get("logicalType")
     if logical == "decimal":
         with suppress(InvalidOperation):
@@ -298,7 +307,8 @@ def _stored_bytes(schema: AvroType, value: Any) -> bytes | None:
     except ValueError:
         return None
     if logical == "decimal" and abs(int.from_bytes(data, "big", signed=True)) >= 10 ** _precision(schema):
-        return None  # probably a mistyped number, such as "12,50"
+        # Read as raw bytes, the text has too many digits. It is probably a mistyped number, such as "12,50".
+        return None
     return data
 
 

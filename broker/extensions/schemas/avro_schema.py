@@ -62,7 +62,9 @@ class AvroType:
 
 @dataclass(frozen=True, slots=True)
 class AvroSchema:
-    """A parsed Avro schema. `text` names the types of referenced schemas, and `resolved_text` contains them."""
+    """A parsed Avro schema.
+
+    `text` mentions the types of referenced schemas by name only. `resolved_text` has their full definitions."""
 
     root: AvroType
     text: str
@@ -254,7 +256,8 @@ def _full_name(name: str, namespace: str) -> str:
 def _write(node: AvroType, namespace: str, written: set[str], normalize: bool) -> str:
     """The canonical text of a type.
 
-    `written` has the names of types that are not repeated. This function adds to it."""
+    `written` has the names of the types that are already defined, which are written by name only. This function adds
+    each type that it defines."""
     if node.kind == "union":
         return "[" + ",".join([_write(each, namespace, written, normalize) for each in node.branches]) + "]"
     if node.name in written:

@@ -119,7 +119,7 @@ def _union(parts: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def merge_rules(*parts: RuleSet | None) -> RuleSet | None:
-    """Rules of later parts replace those of earlier ones with the same name."""
+    """Merge rule sets. A rule replaces the rule with the same name in an earlier set."""
     present = [part for part in parts if part is not None]
     if not present:
         return None

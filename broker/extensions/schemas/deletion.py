@@ -50,7 +50,7 @@ def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> Ou
     numbers = [schema.version for schema in versions]
     if not permanent:
         return Outcome(numbers, [records.settings_record("DELETE_SUBJECT", subject, {"version": numbers[-1]})])
-    # In descending order, because later versions can refer to earlier ones.
+    # Delete the newest version first, because it can refer to earlier ones.
     return Outcome(numbers, [*_removals(state, versions[::-1]), *_without_settings(state, subject)])
 
 
@@ -83,9 +83,10 @@ def delete_context(state: RegistryState, context: str) -> Outcome:
 
 
 def _removals(state: RegistryState, schemas: Sequence[StoredSchema]) -> list[RegistryRecord]:
-    """The records that delete `schemas` permanently, and one that preserves the highest id if they have it.
+    """The records that delete `schemas` permanently.
 
-    Without that record, compaction could remove all traces of the id, and a new schema could get it again."""
+    If one of the schemas has the highest id of its context, an extra record saves that id. Otherwise compaction could
+    remove all traces of the id, and a new schema could get it again."""
     context = context_of(schemas[0].subject)
     highest = state.highest_ids[context]
     written = [records.removal_record(each) for each in schemas]

@@ -9,7 +9,7 @@ INVALID_SCHEMA = 42201
 
 
 class RegistryError(Exception):
-    """The message is sent to the client."""
+    """An error response of the registry. The client receives both the code and the message."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)

@@ -128,7 +128,8 @@ class RegistryPort:
 
     def _refuse_other_sites(self, request: HttpRequest) -> None:
         host = request.headers.get("host", "")
-        # Browsers always name the host. Simple clients with HTTP/1.0 do not.
+        # A request without a Host header passes this check. It comes from a simple HTTP/1.0 client, because browsers
+        # always send the header.
         if host and is_loopback(self._host) and not is_expected_host(host, self._host):
             raise HttpError(HTTPStatus.FORBIDDEN, "use localhost or the IP address of this node")
         if not is_same_site(host, request.headers.get("origin")):

@@ -79,7 +79,10 @@ class _Comparison:
         return [] if compare is None else compare(self, old, new)
 
     def _is_covered(self, old: JsonType, new: JsonType) -> bool:
-        """Whether only one side is an allOf, anyOf or oneOf, and one of its parts alone makes the two compatible."""
+        """Whether a combination (allOf, anyOf or oneOf) and a simple schema are compatible through a single part.
+
+        It is enough that one alternative of `new` accepts all data of `old`, or that `new` accepts all data of one part
+        of an allOf in `old`. False if both or neither are combinations."""
         if old.kind != "combined" and new.kind == "combined" and (new.criterion != "allOf" or len(new.parts) == 1):
             return any(not self.compare(old, each) for each in parts_of(new))
         if old.kind == "combined" and new.kind != "combined" and (old.criterion == "allOf" or len(old.parts) == 1):
@@ -104,7 +107,9 @@ def _below(path: str, problems: list[JsonProblem]) -> list[JsonProblem]:
 
 
 def _limits(old: Mapping[str, Any], new: Mapping[str, Any], upper: str, lower: str) -> list[JsonProblem]:
-    """Problems with limits that were added or are stricter. `upper` and `lower` are keywords."""
+    """The problems from limits that `new` adds or tightens.
+
+    `upper` and `lower` are the keywords of the two limits, such as maxLength and minLength."""
     problems = []
     for key, is_stricter, change in ((upper, Decimal.__lt__, "DECREASED"), (lower, Decimal.__gt__, "INCREASED")):
         before, now = _number(old.get(key)), _number(new.get(key))

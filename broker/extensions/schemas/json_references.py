@@ -34,7 +34,10 @@ _PARTS_BY_NAME = {"dependencies", "dependentSchemas", "patternProperties", "prop
 
 
 def scope_of(content: Any, listed: Mapping[str, Any]) -> Any:
-    """The scope around a schema. `listed` are the schemas that it refers to, by name. Raises ValueError."""
+    """Build the scope of a schema: the resolver that looks up its `$ref`s.
+
+    `listed` are the schemas that it refers to, by name. The schema's own `$id` is applied later, by `entered`. Raises
+    ValueError."""
     own_address = urljoin(_BASE, _own_id(content))
     documents: Registry[Any] = _drafts()
     for name, each in listed.items():
@@ -50,16 +53,19 @@ def scope_of(content: Any, listed: Mapping[str, Any]) -> Any:
 
 
 def entered(content: Any, scope: Any) -> Any:
-    """The scope inside a schema or a part of one, which can have an `$id`."""
+    """The resolver for the `$ref`s inside `content`. If `content` has an `$id`, they are relative to it."""
     own_id = _own_id(content)
     return scope.in_subresource(DRAFT202012.create_resource({"$id": own_id})) if own_id else scope
 
 
 def look_up(reference: str, scope: Any) -> tuple[Any, Any]:
-    """The part that a reference means, and the scope inside it. Raises ValueError if there is none."""
+    """Resolve a `$ref`. Returns the subschema that it points to, and the resolver for the references in there.
+
+    Raises ValueError if the reference cannot be resolved."""
     for wanted in (reference, unquote(reference), reference.replace("#/$defs/", "#/definitions/")):
         for base in ("", _BASE):
-            # The built-in exceptions come from addresses that are not URLs, and from pointers into non-schemas.
+            # The last three errors come from an address that is not a URL, or a pointer into something that is
+            # not a schema.
             with suppress(Unresolvable, ValueError, TypeError, AttributeError):
                 return _find(urljoin(base, wanted), scope)
     raise ValueError(f"the reference {reference!r} cannot be resolved")
@@ -77,9 +83,10 @@ def _find(address: str, scope: Any) -> tuple[Any, Any]:
 
 
 def _entered_document(found: Any) -> Any:
-    """The resolver for references inside a document that a lookup has `found`.
+    """The resolver for the references inside `found`, a document that a lookup has returned.
 
-    If the document was found by its own `$id`, that `$id` is not applied to the base address a second time."""
+    Usually the document's `$id` becomes the base address. But if the lookup found the document by that `$id`, it is the
+    base already. Applying it again can give an unknown address, and the lookup's resolver is then kept."""
     inside = entered(found.contents, found.resolver)
     try:
         inside.lookup("")
@@ -138,7 +145,7 @@ def _resource(content: Any) -> Resource[Any]:
 
 @cache
 def _drafts() -> Registry[Any]:
-    """The drafts' own schemas. Their addresses are written with http and with https."""
+    """The meta-schemas of all JSON Schema drafts, each under both its http and its https address."""
     documents: Registry[Any] = DRAFTS
     for address in DRAFTS:
         other = (

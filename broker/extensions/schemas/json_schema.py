@@ -1,8 +1,9 @@
 """JSON schemas: validation, the canonical text, and a model for compatibility checks.
 
-The canonical text only lacks white space: the order of the keys counts. The model is that of the library that
-Confluent's registry uses. A schema has one kind. One with several, such as `enum` beside `type`, is a combination
-(`allOf`) of them.
+The canonical text is the schema without white space. Its keys keep their order, unless the client asks to normalize.
+
+The model (`JsonType`) follows the library that Confluent's registry uses. It gives each schema one kind, such as
+string, object or enum. A schema with several, such as `enum` beside `type`, becomes an `allOf` with one part for each.
 """
 
 from __future__ import annotations
@@ -89,7 +90,9 @@ def parse_json_schema(text: str, references: Mapping[str, str], *, is_new: bool,
 
 
 def model_of(content: Any, scope: Any) -> JsonType:
-    """The model of a schema or of a part of one. Raises ValueError for a reference that cannot be resolved."""
+    """Convert a schema or subschema to the `JsonType` that compatibility checks compare.
+
+    Raises ValueError for a reference that cannot be resolved."""
     content, scope = followed(content, entered(content, scope))
     if not isinstance(content, dict):
         return JsonType("never" if content is False else "any")

@@ -16,7 +16,8 @@ from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.config.text_files import marked_encoding
 
 CHUNK_BYTES = 256 * 1024
-# `read_lines` asks for the caller's size limit only when a line is longer than this.
+# Lines up to this length are always accepted. Only for a longer one does `read_lines` call `bytes_max` to get the real
+# limit.
 USUAL_LINE_BYTES_MAX = 1024 * 1024
 LINE_BYTES_MAX = 1 << 30
 # The first bytes of binary formats that are refused, because their lines would be meaningless records.

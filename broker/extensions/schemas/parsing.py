@@ -20,7 +20,7 @@ from millstream.broker.extensions.schemas.subjects import qualified
 from millstream.broker.installation import how_to_install_extra
 
 JSON, PROTOBUF = "JSON", "PROTOBUF"
-# The modules that a type needs.
+# The Python modules that must be installed for each schema type.
 _MODULES = {AVRO: (), JSON: ("jsonschema",), PROTOBUF: ("google.protobuf", "grpc_tools")}
 _FIELD_NUMBER = re.compile(r"\b(\w+)\s*=\s*(-?\d+)")
 # Limits of the cache of parsed schemas: their number, and the length of each text. Producers ask for the same schemas
@@ -58,7 +58,7 @@ class ParsedSchema:
 
 
 def supported_types() -> list[str]:
-    """The types whose modules are installed."""
+    """The schema types, of AVRO, JSON and PROTOBUF, whose Python packages are installed."""
     return [name for name, modules in _MODULES.items() if all(map(_is_installed, modules))]
 
 
@@ -99,7 +99,7 @@ def _collect(state: RegistryState, schema: StoredSchema, found: dict[str, str], 
 
 @lru_cache(maxsize=CACHE_MAX)
 def parse_text(kind: str, text: str, references: References, is_new: bool, normalize: bool) -> ParsedSchema:
-    """Like `parse`, without a registry."""
+    """Parse a schema text. Unlike `parse`, it takes the texts of the references and needs no registry state."""
     if kind not in _MODULES:
         raise invalid_schema(f"Invalid schema type {kind}")
     if kind not in supported_types():
@@ -121,7 +121,8 @@ def parse_text(kind: str, text: str, references: References, is_new: bool, norma
 
             texts = [reference for _, reference in references]
             content = parse_avro(text, texts, is_new=is_new, normalize=normalize)
-        content.text.encode()  # JSON can contain single surrogates, which UTF-8 cannot encode
+        # Refuse a lone surrogate: a JSON escape can produce one, but UTF-8 cannot encode it.
+        content.text.encode()
     except RecursionError:
         raise invalid_schema(f"Invalid schema of type {kind}, details: it is nested too deeply") from None
     except ValueError as error:
@@ -138,7 +139,7 @@ def is_same(state: RegistryState, one: ParsedSchema, stored: StoredSchema, *, no
     try:
         other = parse(state, stored, normalize=normalize)
     except RegistryError:
-        return False  # an old schema that this registry would refuse
+        return False  # the stored schema does not parse, so it cannot equal one that does
     return one.content.is_same(other.content)
 
 
@@ -148,7 +149,9 @@ def field_numbers(text: str) -> list[tuple[str, str]]:
 
 
 def problems(reader: ParsedSchema, writer: ParsedSchema, names: Sequence[str]) -> list[str]:
-    """Messages that say why `reader` cannot read all data of `writer`. `names` are their labels for the schemas."""
+    """Messages that say why `reader` cannot read all data of `writer`.
+
+    `names` are the words for reader and writer in the messages, such as ("new", "old")."""
     if reader.type != writer.type:
         return ["Incompatible because of different schema type"]
     found: list[tuple[str, str]]

@@ -153,7 +153,7 @@ def _oneof(message: Any, each: Any) -> str:
 
 
 def _new_exclusions(old: Any, new: Any, before: Mapping[int, Any], path: str) -> Iterator[ProtobufProblem]:
-    """Fields that could be set together before, and are now in one oneof."""
+    """A problem for each oneof of `new` that joins fields which `old` allowed to be set at the same time."""
     members: dict[str, list[Any]] = {}
     for each in new.field:
         if _oneof(new, each) and each.number in before:

@@ -1,4 +1,8 @@
-"""Confluent's option for tags. Serializers find the fields to encrypt by them. A descriptor has it only as bytes."""
+"""Writes Confluent's Protobuf options, such as `confluent.field_meta`, as .proto text.
+
+These options hold the tags by which serializers find the fields to encrypt. A descriptor has them only as unparsed
+bytes.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,8 @@ META_NAMES = {
     "EnumOptions": "enum_meta",
     "EnumValueOptions": "enum_value_meta",
 }
-# The fields of the option by number: the name of a string field, or the names for a nested message.
+# The fields of Confluent's option, by field number. A string field has its name. A nested message has its name and its
+# own fields.
 _PARTS: Mapping[int, Any] = {
     1: "doc",
     2: ("params", {1: "key", 2: "value"}),
@@ -28,7 +33,7 @@ _PARTS: Mapping[int, Any] = {
 
 
 def meta_option(options: Any) -> Iterator[str]:
-    """The option with the tags as text, if there is one."""
+    """Yield Confluent's option in `options` as an `option` statement. Yields nothing if it is not set."""
     for number, data in _fields(options.SerializeToString()):
         if number == META:
             yield f"option (confluent.{META_NAMES[type(options).__name__]}) = {_text(data, _PARTS)};"

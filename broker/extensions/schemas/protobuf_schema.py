@@ -93,7 +93,7 @@ def _with_meta(text: str) -> str:
 
 
 def decode_descriptor(text: str) -> Any:
-    """The descriptor in `text`, or None if it is the text of a file."""
+    """Decode a file descriptor in Base64. None if `text` is something else, such as the source of a .proto file."""
     try:
         return FileDescriptorProto.FromString(base64.b64decode(text, validate=True))
     except (binascii.Error, DecodeError, ValueError):
@@ -134,7 +134,9 @@ def _compile(text: str, references: Mapping[str, str]) -> dict[str, Any]:
 def format_proto(text: str) -> str:
     """The text without comments and byte order mark, with one statement in each line."""
     lines: list[str] = []
-    # The kinds of the definitions around the current line, and the group of the last statement in each of them.
+    # Two stacks with one entry for each open block: the kind of the block, such as "file" or "message", and the
+    # `_group` of its last statement. An empty line separates statements of different groups, such as options and
+    # fields.
     kinds, groups = ["file"], [-1]
     for tokens in _statements(text.removeprefix("\ufeff")):
         first = tokens[0]

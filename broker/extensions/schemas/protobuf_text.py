@@ -121,7 +121,7 @@ def _field(field: Any, syntax: str, entries: dict[str, Any], nested: dict[str, A
 
 
 def _in_brackets(options: Iterable[str]) -> str:
-    """Options of a field or of a value."""
+    """Turn `option` statements into the form ` [a = 1, b = 2]` that follows a field or an enum value."""
     texts = [line.removeprefix("option ").removesuffix(";") for line in options]
     return f" [{', '.join(texts)}]" if texts else ""
 

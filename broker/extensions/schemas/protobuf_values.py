@@ -1,7 +1,11 @@
 """Protobuf messages as JSON and back, in Protobuf's own JSON mapping.
 
-A schema can have several messages. JSON belongs to the first one if that has all of its fields. Otherwise it belongs to
-the only message that is printed with these fields. Where this does not tell the message, `"@type"` names it.
+A schema can define several message types. A JSON object is written as the first type if that type has all of the
+object's fields. Otherwise it is written as the only type whose JSON can have exactly these fields. If the fields do not
+identify the type, the object names it in `"@type"`.
+
+The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
+value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
 
 The mapping has no form for a time outside the years 1 to 9999, or for an `Any` whose type the schema lacks. In such a
 value, these types are ordinary messages: `{"seconds": "253402300800", "nanos": 0}`, `{"type_url": "…", "value": "…"}`.
@@ -64,7 +68,8 @@ class _Message(NamedTuple):
 class ProtobufValues:
     """Reads and writes the values of one Protobuf schema.
 
-    `text` and `references` are all descriptors in Base64, or all .proto files. Raises ValueError."""
+    `text` is the schema, and `references` has the files that it imports. They must all have the same format:
+    descriptors in Base64, or .proto source. The constructor raises ValueError if the schema cannot be used."""
 
     def __init__(self, text: str, references: Mapping[str, str]) -> None:
         self._files, main = _files_of(text, references)
@@ -89,7 +94,8 @@ class ProtobufValues:
             except DecodeError:
                 raise ValueError("are cut off, or were not written with it") from None
             try:
-                # proto3 does not write fields that are 0, false or empty, but readers get these values.
+                # Also print fields that are 0, false or empty. proto3 leaves them out of the bytes, but a consumer sees
+                # these defaults.
                 value = json_format.MessageToDict(
                     parsed,
                     preserving_proto_field_name=True,
@@ -104,7 +110,9 @@ class ProtobufValues:
         raise ValueError("have a field that Protobuf cannot print as JSON, such as NaN in a google.protobuf.Value")
 
     def write(self, value: Any) -> tuple[bytes, bytes]:
-        """Encode a JSON value. Returns the encoded `Place` of its message type, and its bytes. Raises ValueError."""
+        """Encode a JSON value. Raises ValueError.
+
+        Returns the encoded indexes that locate its message type in the schema, and the bytes of the message."""
         if not isinstance(value, dict):
             raise ValueError("a message is an object")
         fields = _exact(value)
@@ -128,7 +136,9 @@ class ProtobufValues:
         raise ValueError(f"{failures[0]}{advice}")
 
     def keeps_type(self, former: ProtobufValues, value: Mapping[str, Any]) -> bool:
-        """Whether the value is the same message in both schemas. It must fit both."""
+        """Whether this schema and `former` choose a message type of the same name for `value`.
+
+        `value` must be valid for both schemas."""
         own, other = [each._take_message(dict(value)) or each._messages[0] for each in (self, former)]
         return own.name == other.name
 
@@ -141,7 +151,9 @@ class ProtobufValues:
     def _message_at(self, payload: bytes) -> tuple[_Message, bytes]:
         """The message type that a payload names, and the bytes of the message.
 
-        Serializers count nested messages in two ways, so the data decides between them."""
+        The payload begins with the indexes of its type. Some serializers count the nested messages that protoc
+        generates for maps, and others do not. If that leaves two candidates, the one that knows all fields of the data
+        is chosen."""
         place = []
         try:
             count, position = read_varint(payload, 0)
@@ -173,7 +185,7 @@ class ProtobufValues:
         return fitting[0] if len(fitting) == 1 else None
 
     def _named(self, name: Any) -> _Message:
-        """The message type with this name. Also accepts the address that an Any has."""
+        """The message type with this full name. Also accepts a type URL, such as `type.googleapis.com/NAME`."""
         wanted = str(name).rpartition("/")[2]
         for each in self._messages:
             if each.name == wanted:
@@ -226,7 +238,9 @@ def _files_of(text: str, references: Mapping[str, str]) -> tuple[dict[str, Any],
 
 @lru_cache(maxsize=BUILT_IN_FILES_MAX)
 def _built_in(name: str) -> Any:
-    """The descriptor of a file that schemas import without a reference. Raises ValueError."""
+    """The descriptor of a standard file, such as google/protobuf/timestamp.proto. Raises ValueError.
+
+    A schema can import these files without listing them as references."""
     if google := _GOOGLE_FILE.fullmatch(name):
         with suppress(ImportError):
             module = import_module(f"google.{google[1]}.{google[2]}_pb2")
@@ -235,9 +249,10 @@ def _built_in(name: str) -> Any:
 
 
 def _with_ordinary(file: Any, form: frozenset[str]) -> Any:
-    """A copy of a file's descriptor in which the well-known types in `form` are renamed.
+    """A copy of a file's descriptor in which some well-known types, such as Timestamp, are renamed.
 
-    Protobuf's JSON mapping then treats them as ordinary messages."""
+    `form` has the full names of these types. Protobuf's JSON mapping does not recognise the new names, so it treats the
+    types as ordinary messages."""
     copy = FileDescriptorProto.FromString(file.SerializeToString())
     for message in copy.message_type:
         message.name = _renamed(f"{copy.package}.{message.name}", form).rpartition(".")[2]

@@ -50,7 +50,7 @@ class Encoders(NamedTuple):
     value: Encoder | None = None
 
 
-# Returns None for a line without a record. Raises InvalidRecord.
+# Parses one line into a record. Returns None for a line that is skipped, such as a blank one. Raises InvalidRecord.
 LineParser = Callable[[bytes], InputRecord | None]
 NO_SCHEMAS = Encoders()
 
@@ -65,7 +65,8 @@ def line_parser(
 ) -> LineParser:
     """Return a function that parses one line into a record.
 
-    `key_separator`, `tombstones` and `key` do not apply to JSON input. `key` is for lines without a separator."""
+    With `tombstones`, an empty value becomes null. Without `key_separator`, every record gets `key` as its key. These
+    three arguments do not apply to JSON input."""
     if kind is InputFormat.JSON:
         return partial(_parse_record, encoders)
     separator = None if key_separator is None else key_separator.encode("utf-8", "surrogateescape")
@@ -85,7 +86,9 @@ def line_parser(
 
 
 def _has_text_values(encoders: Encoders) -> bool:
-    """Whether values are plain text, without a schema or with one for strings. Only then is a blank line a value."""
+    """Whether values can be plain text: they have no schema, or one that accepts strings.
+
+    If so, a blank line is a valid value. Otherwise it is skipped."""
     return encoders.value is None or encoders.value.is_for_text
 
 
@@ -161,7 +164,9 @@ def _check_names(fields: dict[str, Any]) -> None:
 def _side(
     fields: dict[str, Any], side: Side, encoder: Encoder | None, headers: list[Header]
 ) -> tuple[bytes | None, list[Header]]:
-    """The encoded key or value of a JSON line, and its headers. A schema header is updated to the schema used."""
+    """Encode the key or the value of a JSON line, as `side` says. Returns its bytes and the record's headers.
+
+    If a header names the schema, it is updated to the schema that was used."""
     value, read_with = fields.get(side), fields.get(f"{side}_schema")
     # A null is encoded with the schema only if the line says so. Its schema id is not enough, because
     # `jq '.value = null'` leaves the id in a line that is meant as a tombstone.
@@ -213,10 +218,10 @@ def _decode_base64(text: Any, name: str) -> bytes:
 
 
 def _time(fields: dict[str, Any]) -> int | None:
-    """The timestamp. Seconds are refused, because the topic would soon delete a record of 1970.
+    """The timestamp of a JSON line, in milliseconds.
 
-    A copied record, which has an offset, keeps its timestamp in any case.
-    """
+    A number that looks like seconds is refused: it would mean a time in 1970, and retention would soon delete the
+    record. A line with an offset was consumed from a topic, so its timestamp is accepted as it is."""
     time_ms = _integer(fields, "timestamp")
     if time_ms is not None and "offset" not in fields and looks_like_seconds(time_ms):
         raise ValueError(f'"timestamp" {time_ms} is in seconds, and milliseconds are expected')

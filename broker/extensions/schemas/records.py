@@ -65,7 +65,9 @@ class StoredSchema:
 
     @property
     def guid(self) -> str:
-        """The id of the schema in all registries. Clients can put it into the headers of records."""
+        """An id that is derived from the schema's content, and so is the same in every registry.
+
+        Clients can put it into the headers of records."""
         text = self.digest.hex()
         return "-".join((text[:8], text[8:12], text[12:16], text[16:20], text[20:]))
 

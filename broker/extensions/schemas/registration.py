@@ -108,7 +108,8 @@ def look_up(
     requested = _with_versions(state, requested)
     found = _find(state, requested, normalize=normalize, deleted=deleted)
     if found is None:
-        # The schema may have been registered without the metadata and the rules that it inherited.
+        # A client may have sent the schema without metadata and rules, and the registry then added inherited ones
+        # before storing it. Add them here, too, and search again.
         inherited = _with_inherited(state, requested, state.versions(subject))
         found = _find(state, inherited, normalize=normalize, deleted=deleted)
     if found is None:

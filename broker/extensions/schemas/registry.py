@@ -50,9 +50,11 @@ COMMIT_TIMEOUT_MS = 5_000
 ANSWER_TIMEOUT_S = 20.0
 # The timeout of a request that is forwarded to the leader. It is longer than the slowest schema takes to check.
 FORWARD_TIMEOUT_MS = 30_000
-# A request with a larger body counts as large: checking its schema takes longer than a few milliseconds.
+# Above this body size, checking a schema takes more than a few milliseconds. Such a request works on a copy of the
+# state, so that it does not block other requests.
 LARGE_BODY_BYTES = 32 * 1024
-# How often a change with a large schema is computed before other changes have to wait for it.
+# How often a change with a large schema is computed on a copy of the state. An attempt fails if another change is
+# written meanwhile. After that many attempts, it is computed under the write lock, and other changes wait.
 LARGE_ATTEMPTS = 3
 READS_MAX = 2
 # Pause before the next attempt. A new leader first loads the registry.
@@ -74,7 +76,9 @@ class _Unanswered(Exception):
 
 
 class SchemaRegistry:
-    """Implements `coordination.Coordinator` for `_schemas`. `connect(node id, client id)` opens a connection."""
+    """The schema registry of one node. It answers requests if it leads `_schemas`, and otherwise forwards them.
+
+    Implements `coordination.Coordinator`. `connect(node id, client id)` opens a connection to another node."""
 
     topic = SCHEMAS
 
@@ -149,9 +153,10 @@ class SchemaRegistry:
         return error_response(RegistryError(50003, f"The schema registry is not available: {reason}"))
 
     async def look_up(self, path: str, query: str, body: bytes = b"", method: str = "") -> Any:
-        """The JSON for a GET request of this node. None if there is an error.
+        """Send a request to the registry from inside this node, and return the parsed JSON of the response.
 
-        With `body`, it is a POST request or that of `method`, which raises HttpError instead."""
+        By default it is a GET request, and an error returns None. With `body` or `method`, an error raises HttpError.
+        `body` without `method` makes a POST request."""
         response = await self.answer(RegistryRequest(method or ("POST" if body else "GET"), path, query, body))
         if (body or method) and response.status != HTTPStatus.OK:
             error = json.loads(response.content)
@@ -221,9 +226,10 @@ class SchemaRegistry:
             return await self._compute_with_copy(request)
 
     async def _ask(self, compute: Callable[[RegistryState], T]) -> T:
-        """Run `compute` on the registry's state, and return the result once the records of that state are committed.
+        """Run `compute` on the registry's state, and return its result.
 
-        Raises _Unanswered if this node does not lead `_schemas`."""
+        The result is held back until all records that the state reflects are committed. Raises _Unanswered if this node
+        does not lead `_schemas`."""
         try:
             answered: T = await self._runtime.ask(
                 0, lambda state, decision, reply: decision.reply(reply, compute(state))

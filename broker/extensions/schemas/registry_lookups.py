@@ -19,7 +19,9 @@ def asking(registry: RegistryClient) -> AskRegistry:
 
 
 def result_of(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine without an event loop. It must never suspend, which holds if it only awaits `asking`."""
+    """Run a coroutine without an event loop, and return its result.
+
+    The coroutine must never suspend. It may await the function that `asking` returns, which blocks instead."""
     try:
         coroutine.send(None)
     except StopIteration as finished:

@@ -66,7 +66,7 @@ class RegistryRequest:
 
     @property
     def segments(self) -> list[str]:
-        """The parts of the path behind the context."""
+        """The segments of the URL path, without a leading `/contexts/NAME`."""
         segments = [unquote(each) for each in self.path.split("/") if each]
         return segments[2:] if _has_context(segments) else segments
 
@@ -134,7 +134,9 @@ def _has_context(path: list[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class _Call:
-    """A request with its parameters, in a context."""
+    """One request to answer, with the registry's state and the parsed query parameters.
+
+    `context` is the schema context (a namespace of subjects and ids) that the request's path chooses."""
 
     state: RegistryState
     request: RegistryRequest
@@ -153,7 +155,7 @@ class _Call:
         return normalized(name if name.startswith(":.") else prefix_of(self.context) + name)
 
     def subject(self, name: str) -> str:
-        """The full name of a subject with schemas. `name` can be its alias."""
+        """The full name of the subject `name`. If its config has an `alias`, the subject that the alias points to."""
         subject = self.scope([name])
         alias = self.state.configs.get(subject, {}).get("alias") if name else None
         return normalized(qualified(alias, subject)) if alias else subject
@@ -168,7 +170,7 @@ class _Call:
         try:
             content = json.loads(self.request.body)
             if b"\\u" in self.request.body:
-                json.dumps(content, ensure_ascii=False).encode()  # fails for single surrogates
+                json.dumps(content, ensure_ascii=False).encode()  # refuses a lone surrogate, which is not valid UTF-8
         except (ValueError, RecursionError) as error:
             raise RegistryError(400, f"the request has no valid JSON: {error}") from None
         if not isinstance(content, dict):
@@ -325,7 +327,7 @@ def _with_format(call: _Call, schema: StoredSchema) -> StoredSchema:
 
 
 def _with_references(call: _Call, schema: StoredSchema) -> StoredSchema:
-    """The schema with the contexts of the referenced subjects, if the client asks for them."""
+    """With `referenceFormat=qualified`, add the context prefix to the subject of each reference."""
     if call.parameter("referenceFormat") != "qualified":
         return schema
     references = [each._replace(subject=qualified(each.subject, schema.subject)) for each in schema.references]
@@ -373,7 +375,9 @@ def _subject_names(call: _Call) -> list[str]:
 
 
 def _schemas(call: _Call, prefix: str) -> list[StoredSchema]:
-    """The schemas whose subject begins with the prefix. `EVERY_CONTEXT` can stand in front of it."""
+    """The schemas whose subject begins with `prefix`.
+
+    If `prefix` begins with `:*:`, the rest of it is matched against the subjects of every context."""
     in_every_context = prefix.startswith(EVERY_CONTEXT)
     prefix = prefix.removeprefix(EVERY_CONTEXT) if in_every_context else call.scope([prefix])
     only_deleted, only_latest = call.flag("deletedOnly"), call.flag("latestOnly")
@@ -439,7 +443,10 @@ def _by_id(call: _Call, text: str, rest: list[str]) -> Any:
 
 
 def _with_id(state: RegistryState, schema_id: int, subject: str) -> list[StoredSchema]:
-    """All versions with the id, that of `subject` first. A subject without a context is also found in others."""
+    """All versions that have this schema id, with the version of `subject` first.
+
+    If `subject` has no context prefix and does not have the id in the default context, other contexts are searched for
+    a subject of that name that has it."""
     context, name = split(subject)
     own = state.with_id(context, schema_id)
     if name and not any(each.subject == subject for each in own) and context == DEFAULT_CONTEXT:
@@ -452,7 +459,9 @@ def _with_id(state: RegistryState, schema_id: int, subject: str) -> list[StoredS
 
 
 def _compatibility(call: _Call, subject: str, version: str | None = None) -> dict[str, Any]:
-    """Check the request's schema against `version`, or else against the versions that the subject's level needs."""
+    """Check the request's schema for compatibility with `version` of the subject.
+
+    Without `version`, the subject's compatibility level decides which earlier versions are checked."""
     previous = call.state.versions(subject)
     if version is not None:
         number = _version_number(version)

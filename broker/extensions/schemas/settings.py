@@ -33,7 +33,8 @@ LEVELS = (
     "NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"
 )  # fmt: skip
 MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT", "FORWARD")
-# What can be set besides the level, and how it is read. The other settings of Confluent's registry are refused.
+# The settings other than the compatibility level, each with the function that parses its value. Settings of Confluent's
+# registry that are not listed here are refused.
 _OTHER_SETTINGS: Mapping[str, Callable[[Any], Any]] = {
     "alias": partial(msgspec.convert, type=str),
     "normalize": partial(msgspec.convert, type=bool),

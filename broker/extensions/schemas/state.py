@@ -21,7 +21,7 @@ DEFAULT_MODE = "READWRITE"
 
 
 class RegistryState:
-    """Implements `coordination.Shard`."""
+    """The subjects, schemas and settings of the registry, in memory. Implements `coordination.Shard`."""
 
     def __init__(self) -> None:
         # By subject and version, in the order of the versions. Includes schemas that are soft-deleted.
@@ -32,15 +32,16 @@ class RegistryState:
         self.contexts: set[str] = set()
         # The highest id that was ever used in each context.
         self.highest_ids: dict[str, int] = {}
-        # By context and id: the versions that have the id. By context and digest: the id.
+        # Two indexes. `_by_id` maps (context, id) to each (subject, version) that has the id. `_ids` maps (context,
+        # digest of a schema) to the id.
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], None]] = {}
         self._ids: dict[tuple[str, bytes], int] = {}
-        # Grows with each record.
+        # Increases with each replayed record, and so shows whether a snapshot is out of date.
         self.revision = 0
         self._snapshot: RegistryState | None = None
 
     def snapshot(self) -> RegistryState:
-        """A copy that does not change, for another thread."""
+        """A copy of the state that a worker thread can read while this state changes."""
         if self._snapshot is None or self._snapshot.revision != self.revision:
             copy = RegistryState()
             copy.subjects = {subject: dict(versions) for subject, versions in self.subjects.items()}
@@ -61,7 +62,7 @@ class RegistryState:
         return next(reversed(self.versions(subject)), None)
 
     def with_id(self, context: str, schema_id: int) -> list[StoredSchema]:
-        """All versions with an id, including those that are soft-deleted."""
+        """All subject versions that have `schema_id` in this context, including soft-deleted ones."""
         return [self.subjects[subject][version] for subject, version in self._by_id.get((context, schema_id), ())]
 
     def id_of(self, context: str, digest: bytes) -> int | None:
@@ -74,7 +75,8 @@ class RegistryState:
     def config_for(self, subject: str) -> Mapping[str, Any]:
         """The settings that apply to a subject: its own, or else those of its context, or else the global ones.
 
-        As in Confluent's registry, a subject with own settings only inherits `INHERITED`, not the level."""
+        As in Confluent's registry, a subject with any setting of its own does not inherit the compatibility level. It
+        inherits only the settings in `INHERITED`, from the default context."""
         found = [self.configs[scope] for scope in _scopes(subject) if scope in self.configs]
         if subject not in self.configs:
             return {**DEFAULT_CONFIG, **(found[-1] if found else {})}
@@ -179,7 +181,7 @@ class RegistryState:
 
 
 def _scopes(subject: str) -> list[str]:
-    """Where the settings of a subject can be, from the most general to its own."""
+    """The keys under which settings for a subject can be stored: the global one, its context's, and its own."""
     return list(dict.fromkeys([prefix_of(GLOBAL_CONTEXT), prefix_of(context_of(subject)), subject]))
 
 

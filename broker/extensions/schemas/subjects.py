@@ -28,12 +28,12 @@ def context_of(subject: str) -> str:
 
 
 def prefix_of(context: str) -> str:
-    """What the names of a context's subjects begin with."""
+    """The prefix of the full subject names in a context, such as `:.staging:`. Empty for the default context."""
     return "" if context == DEFAULT_CONTEXT else f":{context}:"
 
 
 def normalized(subject: str) -> str:
-    """The name without a prefix for the default context."""
+    """The subject's name with a redundant prefix of the default context removed: `:.:orders` becomes `orders`."""
     context, name = split(subject)
     return prefix_of(context) + name
 
@@ -47,12 +47,16 @@ def context_in_path(text: str) -> str:
 
 
 def is_valid(subject: str, *, for_settings: bool = False) -> bool:
-    """Whether a schema can be registered for the subject. Settings can also belong to a context."""
+    """Whether `subject` is a valid name to register schemas under.
+
+    With `for_settings`, the global context is also valid: it can have a config and a mode, but no schemas."""
     context, name = split(subject)
     has_controls = any(ord(each) < 0x20 or 0x7F <= ord(each) < 0xA0 for each in subject)
     return not has_controls and name not in _RESERVED and (for_settings or context != GLOBAL_CONTEXT)
 
 
 def qualified(subject: str, parent: str) -> str:
-    """The full name of a subject that a schema of `parent` refers to."""
+    """The full name of `subject`, which a schema of the subject `parent` refers to.
+
+    If `subject` names no context of its own, it is in the context of `parent`."""
     return subject if context_of(subject) != DEFAULT_CONTEXT else prefix_of(context_of(parent)) + split(subject)[1]

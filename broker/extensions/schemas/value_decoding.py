@@ -22,19 +22,20 @@ from millstream.broker.extensions.schemas.value_schemas import AskRegistry, Valu
 SCHEMAS_MAX = 500
 # How many schemas are requested from the registry at once. Data without schemas can seem to name thousands of them.
 REQUESTED_MAX = 50
-# For how many schemas the same reason for a failed decoding is reported. Data without a schema can seem to name
-# thousands of schema ids.
+# The same decoding problem is reported for at most this many schema ids. Data without a schema can seem to name
+# thousands of ids, and each would get its own message.
 SCHEMAS_PER_REASON_MAX = 3
 REASONS_MAX = 100
-# The modules with which values of a type are decoded.
+# The Python modules that must be installed to decode values, by schema type.
 DECODED_WITH = {"AVRO": ("fastavro",), "PROTOBUF": ("google.protobuf",)}
 _SCHEMA_NAME = re.compile(r"schema \d+|schema [0-9a-f-]{36}")
 
 
 class Reading(NamedTuple):
-    """A decoded value. `text` is the value as JSON. `loss` says what it lacks, if anything.
+    """A decoded value. `text` is the value as JSON.
 
-    `unnamed` is the same without the names of the branches of unions. None if `text` has no such names."""
+    `unnamed` is the same JSON with plain values for Avro unions, such as `"a"` for `{"string": "a"}`. It is None if
+    `text` names no union branch. `loss` is a phrase for the user if `text` leaves out some of the data."""
 
     text: str
     unnamed: str | None = None
@@ -70,7 +71,7 @@ class Decoder:
             raise ValueError(f"they name the schema {self.schema.id}, but {error}") from None
 
 
-# None for the names that cannot be looked up, because the cluster has no registry.
+# The decoders by schema id or GUID. Every value is None if the cluster has no registry.
 Schemas = Mapping[SchemaName, Decoder | None]
 
 
@@ -85,14 +86,15 @@ class SchemaCache:
         self._decoders: OrderedDict[SchemaName, Decoder] = OrderedDict()
 
     async def load(self, names: Iterable[SchemaName]) -> Schemas:
-        """The schemas with these names. Unknown ones are missing."""
+        """The decoders for these schema ids or GUIDs. A schema that was not found has no entry in the result."""
         if self._ask is None:
             return dict.fromkeys(names)
         found: dict[SchemaName, Decoder] = {}
         if self._timeout_s is None:
             await self._find(names, self._ask, found)
             return found
-        import asyncio  # late, because commands have no event loop
+        # Imported here, because commands run without an event loop and never get this far.
+        import asyncio
 
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timeout_s):
@@ -121,8 +123,8 @@ class SchemaCache:
 class Outcome(NamedTuple):
     """The result of decoding a key or value.
 
-    `schema` and `reading` are None if the data is not decoded. `note` is a sentence that says why, or what the reading
-    lacks."""
+    `reading` is the decoded value. It and `schema` are None if the data was not decoded. `note` is a sentence for the
+    user that says why, or which part of the data the decoded value leaves out."""
 
     schema: ValueSchema | None = None
     reading: Reading | None = None

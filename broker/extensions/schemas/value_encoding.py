@@ -34,7 +34,9 @@ class Encoded(NamedTuple):
         return name_bytes(self.schema.id) + self.place + self.data
 
     def header(self) -> bytes:
-        """The value of the header that names the schema, for a record that has `data` without a prefix."""
+        """The value of the record header that names the schema.
+
+        Use it with the plain `data`, as the alternative to `with_prefix`."""
         return name_bytes(self.schema.guid or self.schema.id) + self.place
 
 
@@ -106,7 +108,9 @@ class Encoder:
             return self.encode(text)  # try it as a string: `7` is valid JSON, but the schema may want "7"
 
     def _keeps_type(self, version: Encoder, value: Any) -> bool:
-        """Whether the value has the same type in this schema as in `version`, which it must fit."""
+        """Whether this schema accepts `value`, and writes it as the same type as the encoder `version` does.
+
+        `value` must be valid for `version`."""
         try:
             self._format.write(value)
             return self._schema.type == version._schema.type and self._format.keeps_type(version._format.parsed, value)
@@ -122,7 +126,7 @@ class Encoder:
 
 
 def json_problem(error: ValueError) -> str:
-    """A message about invalid JSON. It has no line number if there is only one line."""
+    """The error message for invalid JSON. It gives the line number only if the JSON text has several lines."""
     reason = str(error)
     if isinstance(error, json.JSONDecodeError):
         line = f"line {error.lineno}, " if "\n" in error.doc.strip() else ""

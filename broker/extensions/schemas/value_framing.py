@@ -6,8 +6,8 @@
 | 1 to 4, or 1 to 16 | the id or the GUID of the schema |
 | the rest | only for Protobuf: the place of the message in the schema |
 
-These bytes are in the header `__key_schema_id` or `__value_schema_id`. Without the header, the data begins with them,
-and they have an id.
+These bytes are the value of the record header `__key_schema_id` or `__value_schema_id`. If the record has no such
+header, they are a prefix of the key or value itself. A prefix always has an id, and never a GUID.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _ID_END, _GUID_END = 5, 17
 
 
 class Framed(NamedTuple):
-    """A key or value that names its schema. `payload` is all that follows the name of the schema."""
+    """A key or value, split into the id or GUID of its schema and the `payload` that follows it."""
 
     schema: SchemaName
     payload: bytes
@@ -41,9 +41,9 @@ def data_of(record: Record, side: Side) -> bytes | None:
 
 
 def framed(data: bytes | None, headers: Sequence[Header], side: Side) -> Framed | None:
-    """Split data into the name of its schema and its payload.
+    """Split a key or value into the id or GUID of its schema and its payload. None if it has neither.
 
-    None if the data names no schema. Other data can also begin with an id, so decoding may fail."""
+    Data without a schema can begin with bytes that look like an id, so decoding the payload may still fail."""
     if data is None:
         return None
     header = schema_header(headers, side)
@@ -78,7 +78,7 @@ def name_bytes(schema: SchemaName) -> bytes:
 
 
 def with_schema_header(headers: Sequence[Header], side: Side, header: bytes) -> list[Header]:
-    """The headers, with `header` in place of those that named the schema of this side."""
+    """A copy of `headers` in which the schema header of the key or value (`side`) is set to `header`."""
     name = HEADERS[side]
     if all(each != name for each, _ in headers):
         return [*headers, (name, header)]

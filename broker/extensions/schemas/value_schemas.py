@@ -18,7 +18,8 @@ REFERENCES_MAX = 100
 _SERIALIZED = "format=serialized"
 _PACKAGES = {"google.protobuf": "protobuf", "grpc_tools": "grpcio-tools"}
 
-# The response of the registry to a path with a query. None if it has no such schema, or did not answer.
+# Sends a GET request with (path, query) to the registry, and returns the parsed JSON. Returns None if the registry has
+# no such schema, or did not answer.
 AskRegistry = Callable[[str, str], Awaitable[Any]]
 
 

@@ -50,8 +50,8 @@ def plan_users(plan: Plan, client: Client, users: Mapping[str, User], matches: P
         if set(logins.values()) == {None}:
             untested.append(name)
         mechanisms = [each for each in user.mechanisms if False in logins.values() or each not in iterations]
-        # Mechanisms whose login failed are changed last. If this run stops halfway, the next one still finds a wrong
-        # password.
+        # Change the mechanisms with a wrong password last. If this run stops halfway, the next run then still finds a
+        # wrong password, and changes all mechanisms again.
         mechanisms.sort(key=lambda each: logins.get(each) is False)
         if mechanisms:
             credentials = [

@@ -1,4 +1,4 @@
-"""What a set-up file asks for. Each part knows its place in the file, so that a mistake can name it."""
+"""The contents of a set-up file as data classes. Each part has its file and line, for error messages."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Setting:
 
 @dataclass(frozen=True, slots=True)
 class RecordsFile:
-    """The first records of a topic, as `millstream produce` reads them."""
+    """A file with the records that a new topic is filled with, in an input format of `millstream produce`."""
 
     place: Place
     path: str

@@ -1,14 +1,14 @@
-"""The plan for the first records of a topic. Each one is written once, for consumers with any isolation level.
+"""Plans and writes a topic's first records: those of the file with which a set-up fills a new topic.
 
-Every run writes them as the same idempotent producer, whose id follows from the file. So the broker drops what another
-run has written, and its state of that producer says where a stopped run has to continue. A transaction could not do
-this: most consumers also read aborted records, and would get them twice.
+Each record is written exactly once, even if several runs apply the set-up. Every run uses the same idempotent producer,
+whose id is derived from the file. So the broker drops duplicates, and its producer state shows where a stopped run has
+to continue. A transaction could not do this: most consumers also read aborted records, and would get them twice.
 
 | the topic | what happens |
 |---|---|
-| has never had a record | all are written |
-| has some of this producer | the others are written |
-| has had any others, even if it is empty now | nothing |
+| has never had a record | all records of the file are written |
+| has some records from this producer | the remaining records are written |
+| has had only other records, even if it is empty now | nothing is written |
 
 A producer id has 53 bits, so that it is exact in JSON: a one, 20 bits for the number of records, and 32 of their
 digest. Brokers count their own ids from 0, and never reach these.
@@ -36,7 +36,9 @@ _DIGEST_BITS = 32
 
 
 class FirstRecords:
-    """Plans and writes first records. A file is only read again if its partitions or schemas have changed."""
+    """Plans and writes the records with which a set-up fills new topics.
+
+    A parsed file is cached. It is read again only if the topic's partition count or schemas have changed."""
 
     def __init__(self, client: Client, subjects: Subjects) -> None:
         self._client = client
@@ -87,12 +89,12 @@ class FirstRecords:
         wanted = {index: len(each) for index, each in records.by_partition.items()}
         counts = counts_of_leaders(client, name, used)
         starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
-        # The partitions in which retention or compaction may have deleted the file's records. If no trace of our
-        # producer is left in such a partition, all its records count as written.
+        # The partitions in which retention or compaction may have deleted the file's records. If such a partition has
+        # no state or batch of our producer any more, assume that it got all its records.
         cleaned = {i for i in used if starts[i] or (is_compacted(state.settings) and ends[i] >= wanted.get(i, 0))}
-        # Leaders forget a producer after a day, but its batches are still in the log. So read the start of the log of
-        # such partitions, but only if a run seems to have stopped halfway. The rest is read below, once our producer
-        # was found.
+        # Leaders forget a producer after a day, but its batches are still in the log. So where a leader does not know
+        # our producer, search the start of the log for them, but only if an earlier run seems to have stopped halfway.
+        # The rest of the log is read further down, and only if our producer was found.
         unknown = [index for index in used if producer_id not in counts[index]]
         if any(ends.get(index, 0) < count for index, count in wanted.items()):
             doubtful = unknown
@@ -110,15 +112,17 @@ class FirstRecords:
             found, end = counts.get(index, {}), ends.get(index, 0)
             if index in read_until and found.get(producer_id) != count:
                 found |= counts_in_log(client, (name, index), read_until[index], end)
-            # Count only up to the high watermark. Later records are sent again, which waits until replicas have them.
+            # Records above the high watermark do not count as written. They are sent again, and the broker answers
+            # those duplicates only when the replicas have them.
             written[index] = min(found.get(producer_id, count if index in cleaned else 0), end)
         return written
 
 
 def _explain(plan: Plan, topic: str, file: RecordsFile, other_count: int, ends: Mapping[int, int]) -> None:
-    """Add to the plan why the first records are not written.
+    """Add a note or a conflict to the plan that says why the file's records are not written.
 
-    `other_count` is the number of records in another file that a run began to write, or 0."""
+    If a set-up has written to the topic from a different file, `other_count` is the number of records in that file.
+    Otherwise it is 0."""
     if sum(ends.values()) < other_count:
         plan.conflicts.append(
             f"{file.place}: topic {topic} has only a part of {other_count:,} other first records, because a run was "

@@ -1,7 +1,7 @@
 """Applies the set-up of a node at its start: the file of setup.file, and the topics of create.topics.
 
-The node is not ready before. Every node of a cluster applies the whole set-up, so none waits for another one to be
-ready. A thread does the work, with the clients of own_client.py.
+The node reports that it is ready only after that. Every node of a cluster applies the whole set-up, so none waits for
+another one to be ready. A thread does the work, with the clients of own_client.py.
 
 | what happens | the node |
 |---|---|
@@ -10,8 +10,9 @@ ready. A thread does the work, with the clients of own_client.py.
 | something cannot be changed, such as too many partitions | warns |
 | the first records of a topic that the node had before cannot be checked | warns: their broker may be down for long |
 
-Clients cannot connect meanwhile, so that none creates a topic with the defaults first. There are two exceptions. Other
-brokers need their listener. And after `CLOSED_S_MAX` all listeners open, because the node may lead partitions.
+The listeners stay closed meanwhile, so that no client auto-creates a topic with default settings first. There are two
+exceptions. The listener that other brokers need is open. And after `CLOSED_S_MAX` all listeners open, because the node
+may lead partitions.
 """
 
 from __future__ import annotations
@@ -146,7 +147,8 @@ class NodeSetup:
     async def _complete_records(self, names: Collection[str]) -> None:
         """Write the missing first records of these topics.
 
-        An earlier start may have ended before it had written all records, or the file may have got some since."""
+        An earlier start may have stopped before it had written all records. Or records may have been added to the
+        topic's entry in the set-up file since then."""
         of_file, existing = self._setup.of_file, self._services.metadata.image.topics_by_name
         topics = {}
         for name in names:
@@ -164,7 +166,7 @@ class NodeSetup:
     async def _repeat(self, part: Callable[[], Setup]) -> None:
         """Apply a part of the set-up, and retry after temporary errors.
 
-        It retries without limit, because the other nodes may need this one, which would stop if it gave up."""
+        There is no limit on retries. Giving up would stop this node, and the other nodes may need it."""
         failures = 0
         while True:
             try:
@@ -185,7 +187,8 @@ class NodeSetup:
         if isinstance(error, RegistryRefused):
             return error.is_failure
         if isinstance(error, SetupError | KafkaError) and error.code is ErrorCode.INVALID_REPLICATION_FACTOR:
-            return self._connections.name != BETWEEN_PROCESSES  # more brokers may join
+            # Retry, because more brokers may join, unless the cluster is only the processes of one machine.
+            return self._connections.name != BETWEEN_PROCESSES
         if isinstance(error, KafkaError):
             # Another broker may not have the newest ACLs yet.
             return error.code.retriable or error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -204,7 +207,9 @@ class NodeSetup:
             logger.info("set-up: %s", note)
 
     def _log(self, change: Change) -> None:
-        """Log a change. It is a warning if it may have replaced what an operator has set."""
+        """Log a change that the set-up has made.
+
+        Altering something is a warning if this node has run before, because it may undo an operator's change."""
         is_replaced = change.action == "alter" and self._former.cluster_id
         logger.log(logging.WARNING if is_replaced else logging.INFO, "set-up: %s", change)
 

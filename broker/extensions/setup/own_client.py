@@ -31,7 +31,9 @@ WORK_S_MAX = 60.0
 
 
 class OwnConnections:
-    """The node's end of the pairs of sockets. Implements `ConnectionOwner`. Create it on the event loop's thread."""
+    """Opens connections from the set-up's thread to its own node, each over a socket pair.
+
+    Implements `ConnectionOwner`, in place of a listener. Create it on the event loop's thread."""
 
     def __init__(self, services: Services, dispatcher: network.Dispatcher) -> None:
         # Pose as the inter-broker listener, so that responses have the addresses at which brokers reach each other.

@@ -56,7 +56,8 @@ class Outcome:
 class Step:
     """A change, and the function that makes it.
 
-    `make` returns False if another run has been faster. Anything else means that it has made the change."""
+    `make` returns False if another node or command that applies the set-up has made the change first. It returns True
+    or None if it has made the change itself."""
 
     change: Change
     make: Callable[[], bool | None]

@@ -105,7 +105,7 @@ def _name(node: Node) -> str:
 
 
 def _path(node: Node) -> str:
-    """The file that a value names. It is relative to the set-up file."""
+    """The path of the file that `node` names, resolved from the folder of the set-up file. The file must exist."""
     path = os.path.join(os.path.dirname(node.place.source), node.text())
     if not os.path.isfile(path):
         folder, name = os.path.split(path)
@@ -133,7 +133,9 @@ def _topic(node: Node) -> Topic:
 
 
 def read_count(place: Place, key: str, text: str) -> Count:
-    """The number of `partitions` or `replicas`. Raises SetupError."""
+    """Parse `text` as a topic's partition count or replication factor. Raises SetupError.
+
+    `key` is "partitions" or "replicas"."""
     highest = PARTITIONS_MAX if key == "partitions" else REPLICAS_MAX
     if not re.fullmatch("[0-9]{1,12}", text) or not 1 <= int(text) <= highest:
         raise SetupError(place, f"{key} must be a whole number from 1 to {highest}, not {text!r}")

@@ -27,9 +27,9 @@ Settings = Mapping[str, str | None]
 
 @dataclass(frozen=True, slots=True)
 class FileRecords:
-    """The records of each partition that has some. `offset` of a record is its line.
+    """The records of a file, by the partition that they go to.
 
-    `digest` is the same in every run that reads the same lines for the same partitions."""
+    A record's `offset` holds its line number in the file. `digest` is a hash of the lines and their partitions."""
 
     path: str
     by_partition: Mapping[int, list[Record]]
@@ -102,7 +102,7 @@ def read_records(file: RecordsFile, encoders: Encoders, partitions: int) -> File
 
 
 def _parsed(file: RecordsFile, encoders: Encoders) -> Iterator[tuple[int, bytes, InputRecord]]:
-    """Each record with its line and the number of that line."""
+    """Yield (line number, line, record) for each record of the file."""
     parse = line_parser(file.format, key_separator=file.key_separator, tombstones=False, encoders=encoders)
     number, size_bytes = 1, 0
     try:

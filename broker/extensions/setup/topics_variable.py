@@ -1,4 +1,7 @@
-"""KAFKA_CREATE_TOPICS, which many compose files have: `NAME:PARTITIONS:REPLICAS:CLEANUP_POLICY`."""
+"""Parses KAFKA_CREATE_TOPICS, the environment variable with which many compose files create topics.
+
+It lists topics in the form `NAME:PARTITIONS:REPLICAS:CLEANUP_POLICY`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _ITEM = re.compile(r"[^\s,;|]+")
 
 
 def topics_from_variable(text: str) -> Setup:
-    """The topics that the variable lists. Of each, only the name is required. Raises SetupError."""
+    """Parse the value of KAFKA_CREATE_TOPICS. Each topic needs only its name. Raises SetupError."""
     # `environment: [NAME="..."]` of a compose file leaves the quotation marks in the value.
     text = re.sub(r"""^(["'])(.*)\1$""", r"\2", text.strip(), flags=re.DOTALL)
     items: list[str] = []

@@ -37,9 +37,10 @@ _QUOTE_IT = "put the value in quotation marks"
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """A value, or None if there is none. In a mapping, `name` is its key and `place` is that of the key.
+    """One value of a YAML file: a text, a list, a mapping, or None for an empty value.
 
-    The methods raise SetupError if the value has another form."""
+    For an entry of a mapping, `name` is its key and `place` is the key's line. The methods raise SetupError if the
+    value does not have the form that they expect."""
 
     place: Place
     name: str
@@ -84,7 +85,9 @@ class Node:
         return self.value or {}
 
     def fields(self, known: Collection[str], other_names: Mapping[str, str] | None = None) -> Mapping[str, Node]:
-        """`entries` with only these keys. `other_names` has the right key for words that other tools use."""
+        """The entries of a mapping. Raises SetupError for a key that is not in `known`.
+
+        `other_names` maps the keys that other tools use to ours, for a "did you mean" hint."""
         for key, node in self.entries().items():
             if key not in known:
                 right = (other_names or {}).get(_letters(key))

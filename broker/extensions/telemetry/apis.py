@@ -55,7 +55,7 @@ class ClientTelemetry:
             self._clients.subscribe(subscriptions_of(image))
 
     def with_telemetry(self, apis: Mapping[int, Api]) -> dict[int, Api]:
-        """The APIs of a listener, and those for the metrics of clients."""
+        """A listener's `apis` plus GetTelemetrySubscriptions and PushTelemetry."""
         handlers: dict[ApiKey, Callable[..., Any]] = {
             ApiKey.GET_TELEMETRY_SUBSCRIPTIONS: self._subscriptions,
             ApiKey.PUSH_TELEMETRY: self._push,
@@ -110,7 +110,9 @@ def _unpack(metrics: bytes, codec: Compression, attributes: list[tuple[str, str]
 
 
 def with_attributes(metrics: bytes, attributes: Iterable[tuple[str, str]]) -> bytes:
-    """Name the client in the metrics that it sent. Raises ValueError if they are not a `MetricsData`."""
+    """Add `attributes`, which identify the client, to each resource in the metrics that it sent.
+
+    Raises ValueError if `metrics` is not an OTLP `MetricsData` message."""
     resource = b"".join(
         _field(_FIELD_1, _field(_FIELD_1, name.encode()) + _field(_FIELD_2, _field(_FIELD_1, value.encode())))
         for name, value in attributes

@@ -23,7 +23,7 @@ from millstream.protocol.records import Compression
 # Above this many clients, the node forgets the client that was silent for the longest time. That client can then push
 # once before its interval is over.
 CLIENTS_MAX = 16_384
-# These ids have a meaning of their own in Kafka.
+# The UUIDs 0 and 1, which Kafka reserves. A client that sends one of them has no instance id yet.
 RESERVED_IDS = (bytes(16), bytes(15) + b"\x01")
 # After these errors a client asks for its subscription at once.
 _ASK_AGAIN = (ErrorCode.UNKNOWN_SUBSCRIPTION_ID, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)

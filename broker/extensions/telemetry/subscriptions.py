@@ -32,7 +32,7 @@ class Subscription:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What one client has to send. `subscription_id` differs if anything else differs."""
+    """The metrics that one client has to push, and how often. `subscription_id` changes when either changes."""
 
     metrics: tuple[str, ...]
     interval_ms: int

@@ -1,8 +1,8 @@
 """Opens the stores of the library obstore with the options `rsm.config.*`.
 
-There are two stores for the same bucket, because their requests have different limits of time. A response must go on
-arriving, however large it is. An upload is only answered at its end, so it may take as long as its size needs on a slow
-link.
+Reads and uploads use separate stores for the same bucket, because they need different timeouts. A read fails when the
+server sends nothing for a while. An upload cannot have that timeout: the server answers only at its end, which takes
+long on a slow link.
 """
 
 from __future__ import annotations
@@ -38,7 +38,8 @@ CLIENT_OPTIONS = frozenset(
         "user_agent",
     }
 )
-# Size and number of the parts of an object that are on their way at the same time. S3 has no smaller parts.
+# A large object is uploaded in parts of this size, the smallest that S3 allows. At most `UPLOAD_PARTS_MAX` parts of an
+# object are in flight at once.
 UPLOAD_PART_BYTES = 5 * 1024 * 1024
 UPLOAD_PARTS_MAX = 2
 # A request fails if the server sends nothing for this long.
@@ -48,7 +49,8 @@ SLOWEST_LINK_BYTES_PER_S = 32 * 1024
 REQUEST_S_MAX = SILENCE_S + UPLOAD_PARTS_MAX * UPLOAD_PART_BYTES // SLOWEST_LINK_BYTES_PER_S
 # obstore retries a failed read with growing pauses, up to these limits. After that, the caller gets the error.
 READ_RETRIES = {"max_retries": 5, "retry_timeout": timedelta(seconds=2 * SILENCE_S)}
-# Uploads get more retries: if one fails, the whole segment is uploaded again. Signatures are valid for 15 minutes.
+# Uploads get more retries: if one fails, the whole segment is uploaded again. `retry_timeout` must stay below 15
+# minutes, after which the signature of a request expires.
 UPLOAD_RETRIES = {"max_retries": 10, "retry_timeout": timedelta(seconds=REQUEST_S_MAX + SILENCE_S)}
 
 
@@ -74,7 +76,7 @@ def open_stores(obstore: Any, url: str, options: Mapping[str, str]) -> tuple[Any
 
 
 class _LibraryError(Exception):
-    """The first line of an error of the library."""
+    """obstore could not open a store. The message is the first line of obstore's error."""
 
 
 def _open(obstore: Any, url: str, options: Mapping[str, str], retries: Mapping[str, Any]) -> Any:

@@ -39,7 +39,8 @@ class FolderStore:
             file = await in_worker(self._create, path + TEMPORARY_SUFFIX)
             try:
                 async for part in parts:
-                    # One large sync at the end would delay the journal, which may be on the same disk.
+                    # Sync each part. One large sync at the end would delay the syncs of the broker's journal (its
+                    # write-ahead log), which may be on the same disk.
                     await in_worker(file.write_durably, [part], file.size())
                 await in_worker(self._publish, path)
             except BaseException:

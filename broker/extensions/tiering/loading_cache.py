@@ -47,10 +47,9 @@ class LoadLimit:
 
 
 class LoadingCache(Generic[Key, Value]):
-    """Keeps the most recently used values, up to `bytes_max` in all.
+    """An LRU cache of at most `bytes_max` bytes, which calls `load` for a missing value.
 
-    A load continues when its reader stops waiting, so that a retry finds the value. A failed load is not remembered.
-    """
+    If a caller of `get` is cancelled, the load continues, so that a retry finds the value. Errors are not cached."""
 
     def __init__(
         self,
@@ -108,7 +107,7 @@ class LoadingCache(Generic[Key, Value]):
     def _loaded(self, key: Key, task: asyncio.Task[Value]) -> None:
         del self._loads[key]
         if task.cancelled() or task.exception() is not None:
-            return  # cache nothing: the tasks that await the load get its error
+            return  # a failed load is not cached; the callers that await it get its error
         value = task.result()
         self._values[key] = value
         self.size_bytes += self._size_of(value)

@@ -1,6 +1,7 @@
-"""Keeps the remote segments of one partition up to date, and deletes those of deleted topics.
+"""Keeps the remote segments of partitions up to date, and deletes those of deleted topics.
 
-Only the leader of a partition does this, one step after another.
+The leader of a partition maintains its remote segments, one step at a time. A single broker cleans up after deleted
+topics.
 """
 
 from __future__ import annotations
@@ -68,9 +69,10 @@ class RemoteLogMaintenance:
         self._next_search_ms = self._next_deletion_ms = clock.monotonic_ms()
 
     def next_step(self) -> Step | None:
-        """Returns the step that is due now, or None.
+        """Returns an async function that does the next maintenance step, or None if no step is due.
 
-        Call the result at once, or not at all. Its errors are KafkaError, ObjectStoreError and StorageError."""
+        The step is chosen from the current state, so call it at once or discard it. It raises KafkaError,
+        ObjectStoreError and StorageError."""
         leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
         partition = leadership.partition
         log = partition.log
@@ -118,10 +120,11 @@ class RemoteLogMaintenance:
         await self._requests.send(self.leadership, RemoteChange.TRIM, offset=end_offset)
 
     async def _remove_leftovers(self) -> None:
-        """Delete objects that the metadata does not name: a former leader wrote them after it had been replaced.
+        """Delete the partition's objects that the metadata does not list.
 
-        The metadata of this leader names every remote segment that was started in its epoch or before, unless it was
-        deleted. Objects of later leaders are left alone, because this broker may be the one that was replaced."""
+        A former leader can write such objects after losing its leadership. This broker's metadata lists every undeleted
+        segment whose upload began in its leader epoch or earlier. Objects of later epochs are left alone, because this
+        broker may itself have lost the leadership."""
         partition = self.leadership.partition
         self._next_search_ms = self._after(LEFTOVERS_AGAIN_CHECKS)
         keys = await self._store.list(partition_prefix(partition.topic_id, partition.index))
@@ -145,7 +148,7 @@ class RemoteLogMaintenance:
 
 
 def expired_remote_segments(log: PartitionLog, remote_log: RemoteLog, now_ms: int) -> Sequence[RemoteSegment]:
-    """Returns the oldest segments that must be deleted, by `retention.ms` and `retention.bytes`."""
+    """Returns the remote segments that `retention.ms` or `retention.bytes` no longer keep, oldest first."""
     config = log.config
     if not config.delete:
         return ()
@@ -197,7 +200,8 @@ def shared_end_offset(
         remote_epoch, first_remote_offset = _epoch_at(_remote_epochs(remote_log, end_offset - 1), end_offset - 1)
         if epoch == remote_epoch:
             break
-        # The histories differ from the later of these two starts on, and may still differ before it.
+        # The local log and the remote segments have different epochs here. So their records differ at least from the
+        # later of the two epochs' first offsets. Continue the comparison before that offset.
         end_offset = max(first_offset, first_remote_offset)
     return end_offset
 
@@ -215,10 +219,11 @@ def _epoch_at(epochs: Sequence[tuple[int, int]], offset: int) -> tuple[int, int]
 
 # Deletes the objects of deleted topics. The active broker with the lowest id does this for the cluster.
 #
-# During a change of brokers, two of them may do it at once. Deleting an object twice is harmless.
+# While brokers join or leave, two of them may both believe that they have the lowest id. Deleting an object twice is
+# harmless.
 
-# A former leader may still be writing an object. The metadata forgets a topic after this number of checks that found no
-# objects, by default after ten minutes.
+# A deleted topic is removed from the metadata only after this many periodic checks in a row have found none of its
+# objects, by default after ten minutes. The delay catches objects that a former leader was still writing.
 EMPTY_CHECKS = 20
 
 

@@ -19,7 +19,7 @@ class ObjectStoreError(Exception):
 
 
 class ObjectMissing(ObjectStoreError):
-    """There is no such object. It was deleted in the meantime."""
+    """The requested object does not exist, for example because it was deleted after the caller learned its key."""
 
 
 class ObjectStore(Protocol):
@@ -48,7 +48,9 @@ class ObjectStore(Protocol):
 
 
 async def get_complete_range(store: ObjectStore, key: str, start: int, end: int) -> bytes:
-    """`get_range`, but raises an error if the response is too short: CorruptionError if the object itself is."""
+    """Like `get_range`, but fails if the response has fewer bytes than requested.
+
+    Raises CorruptionError if the stored object is too short, and ObjectStoreError if only the response is."""
     data = await store.get_range(key, start, end)
     if len(data) == end - start:
         return data
@@ -66,7 +68,7 @@ async def get_object(store: ObjectStore, key: str) -> bytes:
     return await get_complete_range(store, key, 0, size) if size else b""
 
 
-# The objects of a remote segment: their names, and the content of the second one.
+# How a remote segment is laid out in the object store.
 #
 # Every remote segment has two objects:
 #

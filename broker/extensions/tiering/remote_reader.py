@@ -99,7 +99,8 @@ class RemoteReader:
     ) -> RemoteRead:
         """Read whole batches of one segment, starting with the one that contains `offset`.
 
-        If no remote segment has a batch there, the log on this disk continues. Offsets may have gaps."""
+        Offsets may have gaps. If the remote segments have no batch at or after `offset`, the local log is read instead.
+        """
         end_offset = partition.end_offset(isolation)
         with self._errors_for_clients(partition, offset):
             log = self._log_of(partition)
@@ -136,9 +137,10 @@ class RemoteReader:
     async def _aborted_transactions(
         self, partition: Partition, log: RemoteLog, start_offset: int, end_offset: int
     ) -> list[AbortedTransaction]:
-        """Returns the aborted transactions with records in [start_offset, end_offset), by their first offset.
+        """Returns the aborted transactions with records in [start_offset, end_offset), sorted by first offset.
 
-        A transaction is in the index of the segment that has its marker, which may come much later."""
+        An aborted transaction is listed in the transaction index of the segment that has its abort marker. So segments
+        after `end_offset` may have to be searched, too."""
         found: list[AbortedTransaction] = []
         while segment := log.find(start_offset) or self._log_of(partition).find(start_offset):
             indexes = await self._objects.indexes(self._segment_objects(partition, segment))
@@ -150,8 +152,10 @@ class RemoteReader:
             ]
             following = log.find(segment.end_offset)
             next_leader_epoch = partition.leader_epoch if following is None else following.leader_epoch
-            # The snapshot's `open_since` is only reliable if the next segment has the same leader epoch. After an
-            # unclean election, this segment may have been cut before a marker that its index lists.
+            # `open_since` is the first offset of the oldest transaction that was open at the end of this segment. The
+            # search can stop if no open transaction began before `end_offset`. But trust it only if the next segment
+            # has the same leader epoch: after an unclean election, this segment may have been cut before a marker that
+            # its index lists.
             is_complete = next_leader_epoch == segment.leader_epoch
             if is_complete and (indexes.open_since is None or indexes.open_since >= end_offset):
                 break
@@ -181,8 +185,8 @@ class RemoteReader:
     async def offset_of_max_timestamp(self, partition: Partition) -> TimestampOffset | None:
         """Returns the first remote record with the largest timestamp."""
         for newest in sorted({segment.max_timestamp for segment in _readable(self._log_of(partition))}, reverse=True):
-            # Try the next lower timestamp if none is found: an unclean election may have cut off a segment's newest
-            # record.
+            # An unclean election may have cut off the record that had a segment's `max_timestamp`. If no record is
+            # found, try the next lower `max_timestamp`.
             found = None if newest < 0 else await self.offset_for_timestamp(partition, newest)
             if found is not None:
                 return found
@@ -209,8 +213,9 @@ class RemoteReader:
     async def earlier_records(self, partition: Partition, offset: int) -> EarlierRecords | None:
         """The leader epochs and producer state that a new replica needs if its log starts at `offset`.
 
-        `offset` is the start of the leader's local log. The state is that at the end of the remote segment just before
-        it, which may be a little later. Returns None if those records have expired."""
+        `offset` is the start of the leader's local log. The result is the state at the end of the remote segment that
+        has `offset - 1`. That segment may end after `offset`. Returns None if the records before `offset` have expired.
+        """
         log = self._log_of(partition)
         if log.end_offset < offset:
             raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE, "the metadata of this node does not have the last copies")
@@ -247,12 +252,12 @@ def _readable(log: RemoteLog) -> tuple[RemoteSegment, ...]:
     return tuple(segment for segment in log.segments if segment.end_offset > log.log_start_offset)
 
 
-# What a replica must know of the remote records before its own: leader epochs and producers.
+# A replica whose local log starts after the remote records needs their leader epochs and producer state.
 #
-# A remote segment has them as of its end. After an unclean election, the controller shortens the remote segment that
-# has records of the former leader, but the objects stay as they are. Their producers are then those of the old end: a
-# replica would take new batches for repeated ones, and miss open transactions. So they are computed from the records
-# that count.
+# Each remote segment stores both, as of its end. After an unclean election, the controller may shorten a segment in the
+# metadata, but its objects stay as they are. Its producer snapshot then still describes the old end: a replica would
+# take new batches for duplicates, and miss open transactions. So the producer state of a shortened segment is rebuilt
+# from its remaining records.
 
 
 class RemoteHistory:
@@ -266,7 +271,9 @@ class RemoteHistory:
         self._objects_of = objects_of
 
     async def up_to(self, segment: RemoteSegment) -> EarlierRecords:
-        """Returns the state at the end of `segment`. Raises ObjectStoreError and CorruptionError."""
+        """Returns the leader epochs and the producer state at the end of `segment`.
+
+        Raises ObjectStoreError and CorruptionError."""
         remote = self._objects_of(segment)
         indexes = await self._objects.read_indexes(remote)
         epochs = LeaderEpochs.decode(indexes.leader_epochs, remote.indexes_path)
