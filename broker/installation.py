@@ -1,7 +1,8 @@
 """Says how to add optional packages to this installation of Millstream.
 
-`pip install millstream[tiered]` is no such advice: it may reach another Python, and Millstream may have come from a
-folder or from git. So the commands name this Python, and the packages of the extra.
+Error messages cannot simply suggest `pip install millstream[tiered]`: that `pip` may belong to another Python, and
+Millstream may have come from a folder or from git. So the suggested commands name this Python, and list the packages of
+the extra.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _OF_EXTRA = re.compile(r"""(.+?)\s*;\s*extra\s*==\s*["'](.+)["']""")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Installation:
-    """`source` is the folder or URL that Millstream came from, or its name."""
+    """How and where Millstream is installed. `source` is the folder or URL that it came from, or its package name."""
 
     prefix: Path
     python: str
@@ -36,7 +37,7 @@ class Installation:
     is_image: bool = False
 
     def advice(self, packages: Sequence[str]) -> str:
-        """The end of a sentence, such as "run `pipx inject millstream obstore`"."""
+        """Advice for the end of an error message, such as "run `pipx inject millstream obstore`"."""
         with_pip = shlex.join([self.python, "-m", "pip", "install", *packages])
         if self.is_image:
             return f"build an image from this one, with the lines `USER root`, `RUN {with_pip}` and `USER millstream`"
@@ -54,7 +55,7 @@ class Installation:
 
 @cache  # may be called for every record with a schema
 def how_to_install_extra(extra: str) -> str:
-    """The end of a sentence that says how to get the packages of an extra in pyproject.toml."""
+    """Advice for the end of an error message: how to install the packages of an extra in pyproject.toml."""
     # Imported late: it takes long, and is only needed for errors.
     from importlib import metadata
 
@@ -68,7 +69,7 @@ def how_to_install_extra(extra: str) -> str:
 
 
 def how_to_install(*packages: str) -> str:
-    """The end of a sentence that says how to install these packages beside Millstream."""
+    """Advice for the end of an error message: how to install these packages in Millstream's environment."""
     from importlib import metadata
 
     installer, origin = "", None

@@ -1,4 +1,4 @@
-"""DeleteShareGroupOffsets (API key 92): makes a share group without members forget topics (KIP-932)."""
+"""DeleteShareGroupOffsets (API key 92): deletes an empty share group's offsets of some topics (KIP-932)."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ def handle(services: Services, context: RequestContext, request: DescribeAclsReq
 
 
 def read_filter(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    """The filter of a request. Raises KafkaError INVALID_REQUEST for numbers that Kafka does not know."""
+    """The filter of a request. Raises KafkaError INVALID_REQUEST if an enum field has an invalid value."""
     acl_filter = AclFilter(
         resource=requested.resource_type_filter,
         pattern=requested.pattern_type_filter,

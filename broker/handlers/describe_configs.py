@@ -72,7 +72,7 @@ def _describe(
 
 
 class _Descriptions:
-    """Descriptions for one request. Resources with the same settings share one."""
+    """Builds the config entries for one request. Resources with the same type and settings share one list."""
 
     def __init__(self, services: Services, request: DescribeConfigsRequest) -> None:
         self._services = services

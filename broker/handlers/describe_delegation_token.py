@@ -1,7 +1,7 @@
 """DescribeDelegationToken (API key 41): the tokens that the sender may see, with their passwords.
 
-These are its own tokens and those that it may renew. Others need the permission DESCRIBE for the token, or
-DESCRIBE_TOKENS for its owner.
+The sender sees its own tokens and those that it may renew. To see any other token, it needs the permission DESCRIBE for
+that token, or DESCRIBE_TOKENS for the token's owner.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
 """DescribeShareGroupOffsets (API key 90): how far share groups have read (KIP-932).
 
 v1 adds the lag, the number of records that the group has not finished (KIP-1226). The start offset is -1 if the group
-has not read from a partition yet. Tagged fields of this project add the dead letters that are not written yet, and if
-the request asks for them, the jobs that are delayed or in work. Only the leaders of the partitions know them.
+has not read from a partition yet.
+
+A job is a record that the group has not finished. A dead letter is a record for the group's dead letter queue.
+Millstream's own tagged fields report the dead letters that are not written yet and, on request, how many jobs are
+delayed or held by members. Only the partition leaders have these numbers, so this node asks them.
 """
 
 from __future__ import annotations
@@ -89,7 +92,8 @@ async def _describe(
         counted = await services.slices.run(_to_count(services, group.group_id, topics)) if with_jobs else None
         await _ask_leaders(services, group.group_id, topics, counted)
         if counted:
-            # Read the start offsets again: while the leaders counted the unfinished records, they skipped deleted ones.
+            # Read the start offsets again. They may have advanced, because the leaders skip deleted records while they
+            # count the unfinished ones.
             await services.slices.run(_fill(topics, await states.summarize(group.group_id, summaries.keys()), ends))
     return topics
 
@@ -181,7 +185,7 @@ def _to_count(services: Services, group_id: str, topics: Topics) -> Steps[Reques
 
 
 async def _ask_leaders(services: Services, group_id: str, topics: Topics, counted: Requested | None) -> None:
-    """Add to `topics` what only the partition leaders know about jobs and dead letters.
+    """Ask the partition leaders for their counts of unfinished records and dead letters, and add them to `topics`.
 
     A leader that does not answer is left out."""
     image = services.metadata.image
@@ -200,7 +204,8 @@ async def _ask_leaders(services: Services, group_id: str, topics: Topics, counte
     for node_id, answer in zip([services.node_id, *others], await asyncio.gather(*asked), strict=True):
         for topic in answer.groups[0].topics if answer.groups else ():
             for each in topic.partitions:
-                # Use only the answer of the current leader. A former one still reports expired locks, but no jobs.
+                # Use only the answer of the current leader. A former leader still lists the partition if record locks
+                # expired there, but its counts are 0.
                 if leader_of.get(place := (topic.topic_id, each.partition_index)) == node_id:
                     described = by_place[place]
                     described.unknown_tagged_fields = each.unknown_tagged_fields
@@ -264,7 +269,7 @@ def _waiting_here(
     request: messages.DescribeShareGroupOffsetsRequest,
     counted: Mapping[str, Mapping[SharePartitionId, Jobs]],
 ) -> Steps[messages.DescribeShareGroupOffsetsResponse]:
-    """The jobs of groups in the partitions that this node leads, and the dead letters that it has to write."""
+    """This node's answer as a partition leader: each group's unfinished records, and its unwritten dead letters."""
     share_partitions = services.share_partitions_in_use()
     waiting = {} if share_partitions is None else share_partitions.waiting_letters()
     expired = {} if share_partitions is None else share_partitions.expired_locks.recent()

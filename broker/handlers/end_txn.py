@@ -5,8 +5,8 @@ v2 may return PRODUCER_FENCED (KIP-588), v3 is flexible, v4 may return TRANSACTI
 producer epoch for the next transaction (KIP-890, part 2). Clients use it if the feature transaction.version is 2.
 
 Unlike Kafka:
-- v5 refuses a producer that was replaced by another one of the first generation. Kafka takes its request for a
-  repetition, and returns the epoch of the other producer.
+- v5 refuses a producer that was replaced by one that uses transactions V1 (before KIP-890). Kafka mistakes the old
+  producer's request for a retry, and returns the epoch of the new producer.
 - v5 returns PRODUCER_FENCED if a commit comes after the timeout of its transaction. Kafka up to 4.4 returns
   INVALID_TXN_STATE, which ends a Kafka Streams application.
 """

@@ -169,12 +169,12 @@ def _size_of(found: list[PartitionData]) -> int:
 
 
 class _Finder:
-    """Finds partitions by name or id, depending on the version, and remembers them."""
+    """Looks up the partitions of a fetch by topic name or id, checks the READ permission, and adds them to `found`."""
 
     def __init__(self, services: Services, context: RequestContext) -> None:
         self._services = services
         self._context = context
-        # The number of committed bytes of each partition when it was found.
+        # Each partition's `committed_bytes` at its lookup. A waiting fetch counts new bytes from there.
         self.found: dict[Partition, int] = {}
 
     def __call__(self, target: FetchTarget) -> Partition:

@@ -1,4 +1,4 @@
-"""Forward (private API key 10002): an admin request that a client sent to another broker."""
+"""Forward (private API key 10002): a broker passes a client's admin request on to the active controller."""
 
 from __future__ import annotations
 

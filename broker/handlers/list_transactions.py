@@ -18,7 +18,7 @@ from millstream.protocol.messages.transaction_states import (
     ListTransactionsResponse,
 )
 
-# Kafka knows these names, but never lists a transaction in one of these states.
+# Transaction states that only Kafka has. A filter may name them, but they match nothing, as in Kafka.
 KAFKAS_OTHER_STATES = frozenset({"Dead", "PrepareEpochFence"})
 
 

@@ -28,7 +28,8 @@ from millstream.wal import StorageError
 async def check_log(services: Services, context: RequestContext, request: CheckLogRequest) -> CheckLogResponse:
     """CheckLog: check one segment for damage, or note another node's report of damage.
 
-    A report is answered at once. Otherwise, the response waits for the check and for the repair."""
+    A report (`is_report`) only marks the offset as suspect, and is answered at once. Any other request waits until the
+    segment is checked and, if it is damaged, for the repair."""
     require(services, context, CLUSTER_ACTION if request.is_report else ALTER_CLUSTER)
     partition = find_by_id(services, request.topic_id, request.partition)
     if request.is_report:

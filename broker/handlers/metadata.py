@@ -5,8 +5,8 @@ topics, v2 the cluster id, v4 can disable auto-creation (KIP-204), v5 adds offli
 (KIP-320), v8 authorized operations (KIP-430), v9 is flexible, v10 adds topic ids, v12 accepts them in requests
 (KIP-516), v11 drops the operations on the cluster (KIP-700), v13 adds an error for the whole request (KIP-1102).
 
-Leaders are probed before they are returned, and a crashed broker stays in the list for one session timeout
-(cluster/departures.py).
+Before a response names a leader, this broker probes whether that leader is still alive. A crashed broker stays in the
+list of brokers for one session timeout. cluster/departures.py explains both.
 
 Unlike Kafka:
 - a request that creates a topic waits for it, and returns its leaders, or the reason why it was not created. This saves
@@ -202,7 +202,8 @@ async def _create_then_answer(
 
 
 def _refusal_code(services: Services, error: KafkaError) -> ErrorCode:
-    # Clients retry LEADER_NOT_AVAILABLE. The topic is created once there is a controller, and enough brokers.
+    # If automatic creation failed for a temporary reason, such as no controller or too few brokers, report
+    # LEADER_NOT_AVAILABLE. Clients retry that error, and a later request creates the topic.
     brokers_missing = (
         error.code is ErrorCode.INVALID_REPLICATION_FACTOR and services.config.default_replication_factor is None
     )

@@ -40,8 +40,8 @@ async def mirrors(services: Services, context: RequestContext, request: MirrorsR
         return MirrorsResponse(result=b"[]")
     task = asyncio.current_task()
     if task is not None and isinstance(command, ChangeTopics) and command.action == "promote":
-        # Cancel the promotion if the client disconnects. It can wait for a long time and cannot be undone, and an
-        # operator who interrupts it goes on using the source cluster.
+        # A promotion turns mirrored topics into ordinary ones. It can wait for a long time and cannot be undone. Cancel
+        # it if the client disconnects: an operator who interrupts the command goes on using the source cluster.
         context.session.when_disconnected(task, task.cancel)
     try:
         return MirrorsResponse(result=await services.mirrors(bytes(request.command)))

@@ -2,7 +2,7 @@
 
 | API | key | |
 |---|---|---|
-| RaftMessages | 10000 | Raft messages. The replies are messages that this node sends by itself |
+| RaftMessages | 10000 | a node delivers Raft messages. Raft's replies travel in separate requests |
 | JoinQuorum | 10001 | a node asks for the metadata log, or reports the directory id of a voter |
 | RemoteLog | 10004 | the leader of a partition reports what it copies to object storage (KIP-405) |
 | BrokerRegistration | 62 | a broker that has started registers its endpoints |

@@ -126,7 +126,7 @@ class Commit:
             self._codes[self._key(topic, partition)] = code
 
     def answer(self, topic_class: Callable[..., Any], partition_class: Callable[..., Any]) -> Steps[list[Any]]:
-        """The topics of the response."""
+        """Build the topics of the response, with each partition's error code, from the API's message classes."""
         topics = []
         for topic in self._request.topics:
             answered = topic_class(name=topic.name, topic_id=topic.topic_id)

@@ -2,7 +2,7 @@
 
 v2 accepts null for all topics and adds an error for the whole request (KIP-88), v5 adds leader epochs (KIP-320), v6 is
 flexible, v7 can require stable offsets (KIP-447), v8 accepts several groups (KIP-709), v9 member epochs (KIP-848), v10
-names topics by id (KIP-516). v0 is not served, for the same reason as that of OffsetCommit.
+names topics by id (KIP-516). v0 is not served, because its clients expect offsets in ZooKeeper.
 """
 
 from __future__ import annotations
@@ -108,8 +108,8 @@ def _resolve(
             topic.name, topic.topic_id = found.name, found.topic_id
             known.append(topic)
         else:
-            # Look up the topic although it does not exist: a deleted topic has offsets until the coordinator removes
-            # them.
+            # The topic does not exist, but ask for its offsets anyway. If it was deleted, the coordinator may not have
+            # removed them yet.
             known.append(topic)
         yield
     return known, refused

@@ -1,11 +1,11 @@
 """SaslAuthenticate (API key 36): one message of a login.
 
-The first login comes before a connection serves requests (network/login.py). This handler serves later ones, if logins
-expire (KIP-368). On other connections the answer is ILLEGAL_SASL_STATE, and the connection stays open.
+network/login.py handles a connection's first login. This handler serves re-authentication, on connections whose login
+expires (KIP-368). On other connections the answer is ILLEGAL_SASL_STATE, and the connection stays open.
 
 Unlike Kafka:
-- OAUTHBEARER works without an expected audience or issuer, for tokens that name no audience, so that a new version
-  starts with the settings of the former one. A warning names the settings. Kafka 4.4 does not start then.
+- OAUTHBEARER works without an expected audience or issuer, for tokens that name no audience. So an upgraded broker
+  still starts with its old settings, and a warning names the missing ones. Kafka 4.4 refuses to start without them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """SaslHandshake (API key 17): selects the mechanism of a login.
 
-The first login comes before a connection serves requests (network/login.py). This handler serves later ones, if logins
-expire (KIP-368). On other connections the answer is ILLEGAL_SASL_STATE, and the connection stays open.
+network/login.py handles a connection's first login. This handler serves re-authentication, on connections whose login
+expires (KIP-368). On other connections the answer is ILLEGAL_SASL_STATE, and the connection stays open.
 """
 
 from __future__ import annotations

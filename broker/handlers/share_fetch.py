@@ -8,7 +8,8 @@ Not implemented:
 
 Unlike Kafka:
 - a batch with more records than share.partition.max.record.locks is delivered in parts.
-- librdkafka's members get few records at first, and more when they finish them in time.
+- a member that uses librdkafka cannot renew record locks. So it gets few records at first, and more once it finishes
+  them before their locks expire.
 """
 
 from __future__ import annotations

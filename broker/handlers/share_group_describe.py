@@ -31,7 +31,7 @@ async def handle(
 
 
 def _topics(group: DescribedGroup) -> Steps[set[str]]:
-    """The subscribed topics of all members. Others cannot be assigned."""
+    """The topics that the members subscribe to. Their assignments contain no other topics."""
     topics: set[str] = set()
     for member in group.members:
         topics.update(member.subscribed_topic_names)

@@ -1,6 +1,7 @@
 """What other brokers ask the share coordinator (KIP-932). Each function has the name of its API.
 
-Without the permission for the cluster, each partition of a request gets that error.
+The share state of a partition is a group's start offset there, and the delivery state of the records after it. If the
+sender lacks CLUSTER_ACTION, each partition of the request gets CLUSTER_AUTHORIZATION_FAILED.
 """
 
 from __future__ import annotations
@@ -15,26 +16,26 @@ from millstream.protocol.errors import KafkaError
 
 
 async def initialize_share_group_state(services: Services, context: RequestContext, request: Request) -> Response:
-    """InitializeShareGroupState (API key 83): the group coordinator lets a share group begin to read partitions."""
+    """InitializeShareGroupState (API key 83): the group coordinator creates a share group's state for partitions."""
     return await _ask(services, context, request)
 
 
 async def read_share_group_state(services: Services, context: RequestContext, request: Request) -> Response:
-    """ReadShareGroupState (API key 84): a new leader of a partition loads what a share group has finished.
+    """ReadShareGroupState (API key 84): a new partition leader loads a share group's delivery state.
 
     The leader epoch of the request fences earlier leaders."""
     return await _ask(services, context, request)
 
 
 async def write_share_group_state(services: Services, context: RequestContext, request: Request) -> Response:
-    """WriteShareGroupState (API key 85): the leader of a partition stores what a share group has finished.
+    """WriteShareGroupState (API key 85): a partition leader stores changes of a share group's delivery state.
 
     v1 adds the number of finished records after the start offset (KIP-1226)."""
     return await _ask(services, context, request)
 
 
 async def delete_share_group_state(services: Services, context: RequestContext, request: Request) -> Response:
-    """DeleteShareGroupState (API key 86): the group coordinator deletes what a share group has finished."""
+    """DeleteShareGroupState (API key 86): the group coordinator deletes a share group's delivery state."""
     return await _ask(services, context, request)
 
 

@@ -5,8 +5,8 @@ v0 cannot downgrade (like Kafka 4, this broker ignores its flag), v1 adds `valid
 
 Not implemented:
 - lowering metadata.version: refused, as in Kafka, because records of the higher level may already be written.
-- features of missing parts, such as eligible.leader.replicas.version: only level 0 is accepted. An upgrade to a
-  release of Kafka (kafka-features upgrade --release-version) raises them; name metadata.version alone instead.
+- features that Millstream lacks, such as eligible.leader.replicas.version: only level 0 is accepted. `kafka-features
+  upgrade --release-version` tries to raise them too, so upgrade only metadata.version instead.
 """
 
 from __future__ import annotations

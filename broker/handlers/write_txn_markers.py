@@ -3,8 +3,8 @@
 Transaction coordinators send it, and `kafka-transactions abort` for a transaction that nobody ends (KIP-664). The
 response contains the partitions whose marker is replicated, and an error for each of the others.
 
-v2 says whether the transaction has an epoch of its own. A late repetition of its marker is then refused, and does not
-end the next transaction (KIP-1228).
+v2 says whether the producer's epoch increases with each transaction (transactions V2). If it does, a late duplicate of
+a marker is refused, so that it cannot end the producer's next transaction (KIP-1228).
 """
 
 from __future__ import annotations

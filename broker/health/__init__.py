@@ -4,5 +4,5 @@
 `queues.py` its share groups. All return findings. Health checks, `millstream cluster health`, the console, metrics and
 alerts all show these findings, in the same words.
 
-A node needs only `node.py` at its start, so import the modules of this package directly.
+This package re-exports nothing, so that a starting node can import `node.py` without loading the other modules.
 """

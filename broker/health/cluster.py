@@ -1,7 +1,7 @@
 """What is wrong with the controllers, the nodes and the partitions of a cluster.
 
-The same function checks the metadata of this cluster and, for the command line, what other Kafka-compatible brokers
-tell about theirs.
+`cluster_findings` checks the metadata of this cluster. The command line also uses it for other Kafka-compatible
+clusters, with the metadata that their brokers report.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ from millstream.broker.metadata import (
     name_some,
 )
 
-# The group setting that pauses the delivery of records to a share group. Equal to `config.group_configs.PAUSE`.
+# The group setting that pauses the delivery of records to a share group. It must match `PAUSE` in
+# config/group_configs.py.
 PAUSE = "share.delivery.pause"
 
 
@@ -51,11 +52,11 @@ class _Group:
 class _Problem(NamedTuple):
     """What is wrong with a partition. Partitions with the same problem are one finding.
 
-    The other fields are for partitions without a leader, which wait for one of the `awaited` replicas.
-
-    `has_others`: a replica that may lack records is running. An unclean election could choose it, and lose those
-    records. `stopped_others`: the nodes of such replicas if none of them runs. `damaged`: the running nodes if none of
-    them can read the partition."""
+    All fields but `kind` are for partitions without a leader:
+    - `awaited`: the replicas that the partition waits for, because one of them can become its leader.
+    - `has_others`: another replica is running, but may lack records. An unclean election could choose it.
+    - `stopped_others`: the nodes of the replicas that may lack records, if none of them is running.
+    - `damaged`: the running nodes, if none of them can read the partition."""
 
     kind: Kind
     awaited: tuple[AwaitedReplica, ...] = ()

@@ -1,8 +1,10 @@
 """The disk of the data directory: full, nearly full, or without an answer.
 
-A full disk needs no restart: the node writes again when there is space. So nothing is remembered, except that a write
-failed. The next check then tries to write a small file, because a quota or a read-only file system also leaves free
-space. No check waits long for a disk that hangs, and at most one thread does.
+A full disk needs no restart: the node writes again when there is space. So each check measures the disk again, and only
+remembers whether a write has failed. After such a failure, the check also writes a small file, because writes can fail
+despite free space: with a quota, or on a read-only file system.
+
+Checks run in one thread at a time and have a timeout, so a disk that hangs blocks only that thread.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from dataclasses import dataclass
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.wal import Filesystem
 
-# With less free space, a disk counts as full. The largest request of a usual client must fit.
+# A disk with less free space than this counts as full: a usual client's largest produce request may not fit.
 FULL_BYTES = 1024 * 1024
 # A disk is nearly full if its free space is below both of these limits. The second one is for large disks.
 NEARLY_FULL_SHARE = 0.1

@@ -1,7 +1,7 @@
 """A finding: one thing that needs the attention of an operator.
 
 Nodes send findings to each other and to the command line as JSON, in a tagged field of DescribeCluster. Kafka numbers
-its tags from 0, so this one starts at 10000. Other brokers ignore it in a request, and clients in a response.
+its tags from 0, so Millstream uses 10000 to avoid a clash. Other brokers and clients ignore the unknown tag.
 
     request  10000: which findings are wanted: `node` or `cluster`
     response 10000: a list of findings
@@ -18,7 +18,7 @@ HEALTH_TAG = 10_000
 # The scopes of a request: the findings of one node, or those of the whole cluster.
 NODE, CLUSTER = b"node", b"cluster"
 NO_NODE = -1
-# How many partitions a sentence names.
+# The most partitions that the text or the command of a finding lists by name.
 NAMED_MAX = 5
 
 

@@ -18,13 +18,13 @@ logger = logging.getLogger(__name__)
 
 # With a finding of one of these kinds, the node refuses the writes of clients.
 REFUSES_WRITES = frozenset({Kind.STORAGE_FAILED, Kind.DISK_FULL, Kind.DISK_HANGS})
-# Certificates that expire within this time are a warning. It is enough to get a new one from another department.
+# Warn this long before a certificate expires. That leaves the operator time to order a new one.
 CERTIFICATE_WARNING_MS = 30 * 24 * 3600 * 1000
 
 
 @dataclass(slots=True)
 class NodeState:
-    """How far the start of a node is, and what keeps it from serving clients. The node changes it."""
+    """The progress of a node's start, and what keeps it from serving clients. The node updates these fields."""
 
     # The metadata log is open.
     has_started: bool = False
@@ -33,9 +33,9 @@ class NodeState:
     serves_clients: bool = False
     # Why the node has not applied its set-up file yet. Empty if it does not wait for that.
     waits_for_setup: str = ""
-    # A broker had no contact with a controller for a whole session timeout. Others may lead its partitions.
+    # This broker has not reached a controller for a whole session timeout. Other brokers may lead its partitions now.
     is_isolated: bool = False
-    # Why only a restart can make writes possible again.
+    # The storage error that blocks writes until the node is restarted. Empty if there is none.
     storage_failure: str = ""
 
     def why_not_serving(self) -> str:
@@ -98,7 +98,7 @@ class NodeHealth:
         return " ".join(finding.text for finding in found if finding.kind in REFUSES_WRITES)
 
     async def log_changes(self) -> None:
-        """Log what was found since the last call, and what has ended."""
+        """Log the findings that have appeared or disappeared since the last call."""
         found = frozenset(await self.findings())
         for finding in found - self._logged:
             logger.warning("%s", finding.text)

@@ -8,7 +8,7 @@ from millstream.broker.health.findings import Finding, Kind, Severity
 
 
 def expired_lock_findings(node_id: int, partitions: Iterable[str]) -> Iterator[Finding]:
-    """A warning if locks have expired in `partitions`.
+    """A warning that record locks of share groups have expired in `partitions`, so records may be processed twice.
 
     No group is named, because the reader may not be allowed to see it."""
     if names := tuple(sorted(set(partitions))):

@@ -1,9 +1,9 @@
 """What only the active controller knows: the voters, damaged partitions, and nodes that were started twice.
 
-Its answer to DescribeQuorum has the latter two in tagged fields of the partition of the metadata log. Kafka numbers its
-tags from 0, so these start at 10000:
+The DescribeQuorum response reports the damaged partitions and the duplicate nodes in tagged fields, in its entry for
+the metadata log. Kafka numbers its tags from 0, so Millstream's start at 10000:
 
-    10000: partitions whose replicas are all damaged. For each one, the topic id and the number (32 bits)
+    10000: partitions whose replicas are all damaged. For each one, the topic id and the partition index (32 bits)
     10001: second processes of nodes, as MessagePack. For each one, the node id and the address
 """
 
@@ -24,7 +24,7 @@ LAG_MAX = 100
 SILENCE_MS_MAX = 5_000
 UNREADABLE_TAG = 10_000
 SECOND_PROCESSES_TAG = 10_001
-# An answer names no more partitions than this.
+# The most unreadable partitions that a DescribeQuorum response lists.
 UNREADABLE_MAX = 1_000
 
 _PARTITION = struct.Struct(">16si")
@@ -36,7 +36,7 @@ class QuorumState:
 
     `available` voters answer, and have all entries or nearly all.
 
-    `unreadable`: topic id and number of partitions without a leader that no running node could open.
+    `unreadable`: (topic id, partition index) of each leaderless partition that no running node could open.
     `second_processes`: node id and address of processes that cannot join, because another one has the same id."""
 
     leader_id: int
@@ -51,7 +51,7 @@ class QuorumState:
         return len(self.available) - self._majority
 
     def survives_without(self, node_ids: Set[int]) -> bool:
-        """Whether the available voters are still a majority without `node_ids`, which may be any nodes."""
+        """Whether the available voters are still a majority if `node_ids` stop. Ids of non-voters are ignored."""
         return len(self.available - node_ids) >= self._majority
 
     @property
@@ -81,7 +81,7 @@ def quorum_state(described: DescribeQuorumResponsePartitionData) -> QuorumState:
 
 
 def unreadable_field(partitions: Iterable[tuple[bytes, int]]) -> list[tuple[int, bytes]]:
-    """The tagged field of the active controller's answer. Empty if there are no such partitions."""
+    """Encode unreadable partitions as a tagged field of a DescribeQuorum response. Empty if there are none."""
     packed = b"".join(_PARTITION.pack(*key) for key in islice(partitions, UNREADABLE_MAX))
     return [(UNREADABLE_TAG, packed)] if packed else []
 

@@ -127,13 +127,14 @@ class LogAppender:
         self._pending_batches: list[IndexedBatch] = []
         self._written: list[Buffer] = []  # batches that the journal does not have yet
         self.log_end_offset = self.written_end_offset = self.journalled_end_offset = log_end_offset
-        # The leader epoch of the last append as leader. While it stays the same, the log's epochs need no update.
+        # The leader epoch of the last append as leader. Further appends in that epoch skip the update of the log's
+        # `leader_epochs`. -2 matches no epoch, and so forces the update.
         self._last_epoch = -2
         # Limits of the active segment, see `_set_segment_limits`.
         self._segment_bytes_left = -1  # negative: not calculated yet
         self.roll_timestamp = LONG_MAX
         self._last_offset_max = segments.active.base_offset + RELATIVE_OFFSET_MAX
-        # Copies of config values for `append_plain`.
+        # The config, and copies of the values that the hot path `append_plain` reads for every batch.
         self._config = config
         self._plain_batch_bytes_max = config.plain_batch_bytes_max
         self._timestamp_after_max_ms = config.message_timestamp_after_max_ms
@@ -371,7 +372,7 @@ class LogAppender:
         try:
             self.write_pending()
         except StorageError:
-            # The error is reported here. The next append may succeed.
+            # The caller gets the error now, so stop rejecting appends because of it. The next write may succeed.
             self._write_error = None
             raise
         written, self._written = self._written, []

@@ -60,8 +60,8 @@ class CleaningRules:
     A delete horizon is the time from which a tombstone or marker may be removed. New horizons are counted from
     `now_ms`, and existing ones are compared with `expiry_ms`.
 
-    `offsets` has the latest record of each key in the part of the log that is not compacted yet, and the tombstones
-    that are past their horizon. `map_keys` fills it, in the order of the offsets.
+    `offsets` maps each key in the uncompacted part of the log to its latest record. It also has the tombstones that are
+    past their horizon. `map_keys` fills it, in offset order.
 
     `last_offsets` maps a producer id to its epoch and the last offset of its data, or -1. `end_offset` is the exclusive
     end of the new segment. `is_replicated`: whether all replicas are in sync."""

@@ -17,7 +17,8 @@ from millstream.broker.log.partition_directory import DelayedDeletions, Partitio
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.wal import StorageError, SyncFailed
 
-# File systems combine concurrent syncs of several threads. For a few logs, starting threads costs more than it saves.
+# A checkpoint syncs in `SYNC_THREADS` threads, because file systems combine concurrent syncs. With fewer than
+# `LOGS_FOR_THREADS` logs it uses only its own thread: starting more would cost more than it saves.
 SYNC_THREADS = 8
 LOGS_FOR_THREADS = 64
 
@@ -49,8 +50,9 @@ class Checkpoint:
     def run(self) -> None:
         """Sync all logs, then write the checkpoint files. Raises StorageError and calls `on_failure`.
 
-        After SyncFailed, no later checkpoint of this process may cover this one's files: the kernel drops data that it
-        could not write. After any other error, `return_work` adds this checkpoint's work to the next one."""
+        After SyncFailed, this process must not checkpoint these files again: the kernel drops data that it could not
+        write, so a second sync could succeed without it. After any other error, `return_work` leaves the unsynced
+        changes to the next checkpoint."""
         disk = Disk(self._filesystem, 4)
         try:
             self._sync_logs()
@@ -68,7 +70,7 @@ class Checkpoint:
             disk.close()
 
     def return_work(self) -> None:
-        """Return the work of a failed checkpoint to its logs. Runs on the event loop."""
+        """Give the changes of a failed checkpoint back to the logs, for the next checkpoint. Runs on the event loop."""
         for work in self.work:
             if self._is_current(work.log):
                 work.return_changes()
@@ -80,7 +82,7 @@ class Checkpoint:
         self._in_threads(LogCheckpoint.sync_names)
 
     def _in_threads(self, step: Callable[[LogCheckpoint], None]) -> None:
-        """Run one step for all logs. Only steps that wait for the disk are worth threads."""
+        """Run `step` for all logs, in several threads if there are many. Use it for steps that wait for the disk."""
         if len(self.work) < LOGS_FOR_THREADS:
             _run_step(step, self.work)
             return

@@ -33,13 +33,14 @@ CLEANER_OFFSETS = "cleaner-offset-checkpoint"
 EMPTY_PRODUCER_STATES = "empty-producer-state-checkpoint"
 # This file has the size of each log at a clean shutdown, in bytes; see `ClosedSizes`. Kafka has no such file.
 CLOSED_SIZES = "closed-size-checkpoint"
-# This file has the creation id of each directory; see partition_directory.py. Kafka has no such file.
+# This file has the creation id of each partition directory: a random number that tells it apart from earlier
+# directories of the same partition (partition_directory.py). Kafka has no such file.
 CREATION_IDS = "creation-id-checkpoint"
 # Creation ids are random numbers below this.
 CREATION_ID_END = 2**63
 
 # This file exists if the last run used flush=os or flush=interval, so that acknowledged records may be in the segments,
-# but not in the journal. `node/storage.py` writes it, and the file `MAY_LACK_RECORDS`.
+# but not in the journal. `node/storage.py` writes both this file and the next one.
 BOOT_ID = "boot-id"
 # This file exists if acknowledged records may be missing, for example because the operating system was restarted after
 # a run with flush=os or flush=interval.
@@ -201,7 +202,7 @@ class CheckpointFiles:
         # belong to.
         self._write_creation_ids(disk)
         for name, offsets in self._files():
-            # Most nodes have no compacted topics. A file without entries is not created.
+            # Do not create a file without entries, such as the cleaner's on a node without compacted topics.
             if offsets or disk.exists(f"{self.directory}/{name}"):
                 write_checkpoint(disk, f"{self.directory}/{name}", offsets)
         self._unwritten = False
@@ -223,15 +224,15 @@ class CheckpointFiles:
             self._write_creation_ids(disk)
 
     def checkpoint_began(self) -> None:
-        """Assign the creation ids that have changed so far to the checkpoint that begins.
+        """Set aside the creation ids that have changed so far, for the checkpoint that begins now to write.
 
-        The journal will have all entries until now before this checkpoint calls `journal_caught_up`."""
+        That checkpoint calls `journal_caught_up` once the journal has all entries up to this moment."""
         with self.lock:
             self._begun_creation_ids |= self._changed_creation_ids
             self._changed_creation_ids.clear()
 
     def journal_caught_up(self) -> None:
-        """Adopt the creation ids that changed before this checkpoint began, now that the journal has their entries.
+        """Move the ids that `checkpoint_began` set aside into `creation_ids`, now that the journal has their entries.
 
         The caller holds the lock."""
         for key, creation_id in self._begun_creation_ids.items():

@@ -112,7 +112,7 @@ def _begins_before(segment: Segment, timestamp: int) -> bool:
 
 @dataclass(slots=True)
 class _Group:
-    """Old segments that become one new segment. `changed` is False if the new segment would be identical."""
+    """Neighbouring segments that are merged into one. `changed` is False if compaction would alter nothing."""
 
     segments: list[Segment]
     changed: bool = False
@@ -155,7 +155,9 @@ class Compaction:
     # --- worker thread ---------------------------------------------------------------------------------------------
 
     def run(self) -> None:
-        """Read, clean, write and sync. Raises StorageError, and then removes its partial files."""
+        """Write the compacted segments as `.cleaned` files and sync them.
+
+        Raises StorageError, after it has removed the incomplete files."""
         disk = Disk(self.log.disk.filesystem, 8)
         try:
             # Check the segments for damage first. Batch checksums do not cover the base offset, and with a wrong one,

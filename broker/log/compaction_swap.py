@@ -70,7 +70,7 @@ def remove_cleaned(disk: Disk, segment: Segment) -> None:
 
 @contextmanager
 def swapping_all(disk: Disk, directory: str) -> Iterator[None]:
-    """Make the swaps in the `with` block one unit. If the block fails, the next start does the rest.
+    """Make the swaps in the `with` block atomic as a whole. If it fails, the next start completes all of them.
 
     The block must swap all `.cleaned` files, which must be durable."""
     disk.write_new(f"{directory}/{REPLACE_ALL_FILE}", [])
@@ -89,7 +89,8 @@ def _end_swapping_all(disk: Disk, directory: str) -> None:
 def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[str]:
     """Complete or undo interrupted swaps. Returns the names of the files that are then in the directory."""
     if REPLACE_ALL_FILE in names:
-        # The last run may have been killed before the `replace-all` file was durable.
+        # The `replace-all` file says that all `.cleaned` files must be swapped in. Make it durable before acting on it:
+        # the last run may have been killed before its own sync.
         disk.sync_directory(directory)
         for name in names:
             if name.endswith(LOG_SUFFIX + CLEANED_SUFFIX):
@@ -125,7 +126,9 @@ def begin_swap(disk: Disk, directory: str, base_offset: int) -> None:
 
 
 def keep_damaged(disk: Disk, directory: str, base_offset: int) -> str:
-    """Between steps 1 and 2 of a repair: rename the old `.log` file to a name that no other one has, and return it."""
+    """Keep the damaged `.log` file of a repair under an unused name, and return the new path.
+
+    Call it between `begin_swap` and `finish_swap`, which would overwrite the file."""
     path = f"{directory}/{base_offset:020d}{LOG_SUFFIX}"
     kept_path, number = path + DAMAGED_SUFFIX, 1
     while disk.exists(kept_path):
@@ -137,7 +140,9 @@ def keep_damaged(disk: Disk, directory: str, base_offset: int) -> str:
 
 
 def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
-    """Steps 2 and 3: rename from `.swap` to the final names. Can be repeated after a crash."""
+    """Remove the old segments, and give the `.swap` files their final names (steps 2 and 3 of a swap).
+
+    Can be repeated after a crash."""
     stem = f"{directory}/{base_offset:020d}"
     swap_log = stem + LOG_SUFFIX + SWAP_SUFFIX
     if disk.exists(swap_log):
@@ -148,7 +153,8 @@ def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
             if name.endswith(SEGMENT_SUFFIXES) and base_offset < int(name[:20]) < end_offset:
                 disk.remove(f"{directory}/{name}")
         disk.rename(swap_log, stem + LOG_SUFFIX)
-        # The indexes are renamed after the `.log` file is durable. An index without `.swap` then always has its log.
+        # Make this rename durable before the indexes are renamed. Otherwise a crash could leave a new index beside the
+        # old `.log` file.
         disk.sync_directory(directory)
     for suffix in SEGMENT_SUFFIXES:
         disk.rename_if_exists(stem + suffix + SWAP_SUFFIX, stem + suffix)

@@ -1,4 +1,7 @@
-"""Reports of damage that a read or a check has found. `segment_check.py` checks, and `replication/` repairs."""
+"""Logs and records damage that a read or a check has found in a segment.
+
+The checks are in `segment_check.py`, and the repairs in `replication/`.
+"""
 
 from __future__ import annotations
 

@@ -38,7 +38,7 @@ R = TypeVar("R")
 def _reports(
     action: str,
 ) -> Callable[[Callable[Concatenate[D, str, P], R]], Callable[Concatenate[D, str, P], R]]:
-    """Translate the OSError of a method whose first argument is a path.
+    """A decorator that turns OSError into StorageError, for methods whose first argument is a path.
 
     Methods on the hot path do it themselves, which saves a call."""
 
@@ -129,9 +129,9 @@ class Disk:
         self.forget(next(iter(self._files)))
 
     def hold(self, path: str) -> HeldFile | None:
-        """Keep the file open until nothing refers to the result. Held files may take half of the limit of open files.
+        """Open a file, and keep it open until the returned `HeldFile` is garbage collected.
 
-        Returns None if that half is used up, or if the file cannot be opened."""
+        Returns None if held files already take half of the limit of open files, or if the file cannot be opened."""
         if len(self._held) >= self._limit // 2:
             return None
         self.forget(path)
@@ -294,7 +294,7 @@ class Disk:
     def sync(self, path: str, how: Callable[[File], None] = _sync_all) -> bool:
         """Make the contents of `path` durable, or the part that `how` syncs.
 
-        Returns False if the file no longer exists. SyncFailed is final."""
+        Returns False if the file no longer exists. Do not retry after SyncFailed: the data may already be lost."""
         open_file = self._files.get(path)
         try:
             file = open_file or self.filesystem.open(path)
@@ -312,7 +312,9 @@ class Disk:
         return True
 
     def sync_directory(self, path: str) -> bool:
-        """Make the names in `path` durable. Returns False if the directory no longer exists. SyncFailed is final."""
+        """Make the names in `path` durable. Returns False if the directory no longer exists.
+
+        Do not retry after SyncFailed: a second sync can succeed although the changes are lost."""
         try:
             self.filesystem.sync_directory(path)
             return True
@@ -441,7 +443,8 @@ class LogDisk(Disk):
 def _has_records_of_clients(path: str) -> bool:
     """Whether `path` is a segment of a topic that is not internal.
 
-    Internal topics may grow on a full disk, because groups need them for reading."""
+    Only these segments stop growing on a full disk. Internal topics may still grow, because consumer groups must write
+    to them in order to keep consuming."""
     return path.endswith(".log") and not parent_of(path).rpartition("/")[2].startswith("__")
 
 

@@ -1,4 +1,4 @@
-"""Decides with which batch an unknown producer may begin in a partition.
+"""Decides whether a partition accepts a batch from an idempotent producer for which it has no state.
 
 A first sequence above 0 has two explanations:
 
@@ -25,8 +25,8 @@ from __future__ import annotations
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader
 
-# How many producers with a refused batch a partition remembers. Beyond that, the oldest is forgotten, and has to retry
-# once more.
+# A partition remembers the refused first batches of at most this many producers. Beyond that it forgets the oldest
+# producer, which then needs one more retry.
 REFUSED_PRODUCERS_MAX = 10_000
 
 
@@ -36,7 +36,8 @@ class FirstBatches:
     __slots__ = ("_forgotten_id_max", "_refused")
 
     def __init__(self) -> None:
-        # By producer id: the epoch, and the first sequences from the lowest refused batch to the one refused last.
+        # By producer id: its epoch, and the base sequences that are accepted when it retries. They range from the
+        # lowest refused batch to the most recently refused one.
         self._refused: dict[int, tuple[int, range]] = {}
         self._forgotten_id_max = -1
 
@@ -49,7 +50,7 @@ class FirstBatches:
         self._refused.pop(header.producer_id, None)
 
     def refuse(self, header: BatchHeader) -> KafkaError:
-        """Returns the error that makes the producer repeat its batches."""
+        """Record the refusal, and return a retriable error. The producer then resends its batches, oldest first."""
         self.refused(header)
         return KafkaError(
             ErrorCode.NOT_ENOUGH_REPLICAS,
@@ -60,7 +61,7 @@ class FirstBatches:
     def refused(self, header: BatchHeader) -> None:
         """Record that a batch of an unknown producer was not appended, for any reason.
 
-        Its later batches must wait for it."""
+        `check` then refuses the producer's later batches, so that they cannot overtake this one."""
         sequence, sequences = header.base_sequence, self._sequences_of(header)
         lowest = min(sequences.start, sequence) if sequences else sequence
         if header.producer_id not in self._refused and len(self._refused) >= REFUSED_PRODUCERS_MAX:
@@ -70,7 +71,8 @@ class FirstBatches:
     def forgotten(self, producer_id: int) -> None:
         """Record that the partition has dropped this producer's state, because it expired or did not fit in memory."""
         # Track the highest forgotten id: `check` assumes that producers with lower ids are older, and were forgotten
-        # too. This holds only for ids that brokers assign, not for the larger ones that programs choose.
+        # too. This holds only for ids that brokers assign, in rising order, and not for the larger ids that programs
+        # choose themselves.
         if producer_id < CHOSEN_PRODUCER_ID_MIN:
             self._forgotten_id_max = max(self._forgotten_id_max, producer_id)
 

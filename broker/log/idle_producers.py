@@ -1,8 +1,9 @@
-"""Producers of a partition that have not written lately, in little memory.
+"""Compact storage for the state of a partition's idle producers: those that have not written lately.
 
 A partition keeps the state of a producer for `producer.id.expiration.ms`, by default a day, so that it recognises a
-late retry. Most of these producers never write again. They are kept as a snapshot has them, about 150 bytes each, in
-blocks that never change. So a snapshot of a million producers only collects the blocks, and another thread writes them.
+late retry. Most of these producers never write again. Their state is kept in the encoding of a producer snapshot, about
+150 bytes each, in immutable blocks. So even for a million producers, taking a snapshot only collects the blocks, and
+another thread writes them.
 
 All partitions of a node share one `ProducerLimit`.
 """
@@ -22,8 +23,8 @@ from millstream.broker.log.producer_snapshot_format import EncodedProducers
 
 logger = logging.getLogger(__name__)
 
-# Limit of the idle producers of all partitions of a node. A client can use a new producer id for each record. Kafka
-# only has the limit by time.
+# The most idle producers that a node keeps, over all partitions. It bounds the memory if a client uses a new producer
+# id for each record. Kafka has no such limit: it only expires producers by time.
 PRODUCERS_MAX = 1_000_000
 INDEXES = 64
 BLOCKS_PER_STEP = 100
@@ -56,8 +57,8 @@ class _Block:
 class IdleProducers:
     """The idle producers of one partition.
 
-    `take` returns a producer that writes again. `on_forgotten` gets the largest id of the producers that are removed
-    together."""
+    When a producer writes again, `take` removes it and returns its state. When a block of producers is dropped,
+    `on_forgotten` is called with their largest producer id."""
 
     __slots__ = ("__weakref__", "_block_of", "_blocks", "_count", "_limit", "_on_forgotten")
 
@@ -86,7 +87,7 @@ class IdleProducers:
             limit.count(self)
 
     def add(self, producers: EncodedProducers) -> None:
-        """Add producers that are not idle yet."""
+        """Add producers that have just become idle, as one block. None of them may be stored here already."""
         block = _Block(producers)
         self._blocks[block] = None
         for producer_id in producers.ids():
@@ -147,7 +148,7 @@ class IdleProducers:
 
 
 class ProducerLimit:
-    """Limits the idle producers of all partitions of a node. `forgotten` counts those that did not fit.
+    """Limits the idle producers of all partitions of a node. `forgotten` counts those dropped over the limit.
 
     The partition with the most idle producers forgets those that became idle first. They are the least likely to send a
     batch again, and other partitions do not notice."""
@@ -162,7 +163,7 @@ class ProducerLimit:
         self._members: WeakValueDictionary[int, IdleProducers] = WeakValueDictionary()
 
     def count(self, changed: IdleProducers) -> None:
-        """Apply the limit after producers were added to `changed`."""
+        """Drop idle producers until the node is within its limit. Call it after producers were added to `changed`."""
         members: Sequence[IdleProducers] = list(self._members.values())
         if changed not in members:
             self._members[next(self._numbers)] = changed

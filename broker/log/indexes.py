@@ -45,7 +45,8 @@ _unpack_entry = OFFSET_ENTRY.unpack_from
 # How many index entries a lookup reads around the place where it expects the wanted one. Reading 1 KB costs as much as
 # reading a single entry.
 GUESSED_ENTRIES = 128
-# Number of estimates before a binary search. Only very uneven batch sizes need more than one.
+# How many times a lookup estimates the place of an entry before it falls back to a binary search. Only very uneven
+# batch sizes need more than one estimate.
 GUESSES_MAX = 4
 
 TIME_ENTRY = Struct(">qi")
@@ -70,7 +71,7 @@ class IndexFile:
         self._path_size: int | None = None  # size of a sealed index, read when first needed
 
     def expect_no_file(self) -> None:
-        """Mark the index as empty, which saves a check: the index of a new segment cannot have a file yet."""
+        """Mark the index of a new segment as empty. It has no file yet, so its size need not be read from the disk."""
         self._path_size = 0
 
     def load(self) -> bytearray:
@@ -323,7 +324,8 @@ class TransactionIndex:
     def truncate_to(self, offset: int) -> bool:
         """Remove transactions whose marker is at or after `offset`. Returns whether there were any.
 
-        After a power failure, entries that were not synced may contain zeros. They are removed, too."""
+        Also removes the entries from the first zeroed one on. A power failure can leave zeros in place of entries that
+        were not synced."""
         entries = self.entries()
         kept = list(takewhile(lambda entry: entry.first_offset < entry.last_offset < offset, entries))
         if len(kept) == len(entries):

@@ -119,7 +119,7 @@ def encode_removed(topic_id: bytes, partition: int) -> bytes:
 
 
 def decode(kind: int, payload: Buffer) -> LogEntry:
-    """Raises CorruptionError if this is not a valid entry of a log."""
+    """Decode the payload of a journal entry. Raises CorruptionError if it is not a valid entry for a log."""
     view = memoryview(payload)
     size = _SIZES.get(kind, _OFFSET.size)
     if kind not in KINDS or len(view) < size:

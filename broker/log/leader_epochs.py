@@ -34,7 +34,7 @@ class LeaderEpochs:
     __slots__ = ("_entries", "dirty", "latest")
 
     def __init__(self) -> None:
-        # (epoch, start offset). It changes only at its ends, so a plain list stays in order.
+        # (epoch, start offset) pairs. New epochs are always appended, so the list stays sorted.
         self._entries: list[tuple[int, int]] = []
         self.latest = UNDEFINED_EPOCH
         self.dirty = False
@@ -48,7 +48,7 @@ class LeaderEpochs:
         """Record that `epoch` starts at `start_offset`. Ignored if the epoch is not newer than the latest."""
         if epoch <= self.latest:
             return
-        # An epoch without records has no entry: the next one starts at the same offset.
+        # Remove earlier epochs that start at or after this offset: they have no records, and so get no entry.
         self.truncate_from_end(start_offset)
         self._entries.append((epoch, start_offset))
         self.latest = epoch

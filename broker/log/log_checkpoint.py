@@ -2,7 +2,7 @@
 
 | step | runs on | does |
 |---|---|---|
-| `prepare_checkpoint` | event loop | shrinks the producer state, in small steps |
+| `prepare_checkpoint` | event loop | encodes producer state in advance, in small steps |
 | `LogCheckpoint(log)` | event loop | writes what is in memory and notes what must be synced; the log is then clean |
 | `write_new_files` to `sync_names` | worker thread | makes these changes durable |
 | `finish` | worker thread | raises the recovery point |
@@ -31,9 +31,9 @@ class LogChanges:
 
     end_offset: int
     log_start_offset: int
-    empty_until: int  # the log has no producer state below this offset; -1: not known
+    empty_until: int  # the records below this offset leave no producer state, so loading it skips them; -1: unknown
     files: ChangedFiles
-    new_files: tuple[str, ...]  # a subset of `files`; not empty for a new directory
+    new_files: tuple[str, ...]  # those of `files` whose names may not be durable yet, as in a new directory
     leader_epochs: bytes | None  # new content of the leader epoch file
     producers: LargeSnapshot | None
     has_new_start: bool  # whether the log dropped all records and restarted since the previous checkpoint
@@ -113,7 +113,9 @@ class LogCheckpoint:
 
 
 def prepare_checkpoint(log: PartitionLog) -> Iterator[None]:
-    """Do the longer work before a `LogCheckpoint` in small steps. Records may be appended between them."""
+    """Encode producer state in advance, so that creating a `LogCheckpoint` does not block the event loop for long.
+
+    Works in small steps. Records may be appended between them."""
     return log.producer_snapshots.shrink()
 
 

@@ -41,10 +41,11 @@ class LogCleaner:
         self._uncleanable: set[PartitionLog] = set()
         # When the last compaction of a log failed, if it will be repeated.
         self._failed_ms: dict[PartitionLog, int] = {}
-        # For logs whose compaction ran out of memory: the offset up to which it was planned.
+        # Logs whose compaction stopped early because its key map was full, each with the offset that it should have
+        # reached. A log counts as unfinished until a later compaction gets there.
         self._unfinished: dict[PartitionLog, int] = {}
         self._running: Compaction | None = None
-        # The log whose segments a repair replaces. A repair uses the same file names as a compaction.
+        # The log that is being repaired. It is not compacted meanwhile, because both use the same temporary file names.
         self.repairing: PartitionLog | None = None
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
@@ -100,8 +101,8 @@ class LogCleaner:
     def begin(self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool) -> Compaction:
         """Begin the compaction of the log that `choose` returned.
 
-        `expiry_ms`: the time by which tombstones expire, see `ExpiryClock`. `is_replicated`: whether all replicas are
-        in sync."""
+        `expiry_ms`: the current time for the expiry of tombstones. Unlike `now_ms`, it does not follow a sudden forward
+        jump of the wall clock (`ExpiryClock`). `is_replicated`: whether all replicas are in sync."""
         self._running = Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated)
         return self._running
 

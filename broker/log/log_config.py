@@ -121,8 +121,7 @@ class LogConfig:
 
     @cached_property
     def plain_batch_bytes_max(self) -> int:
-        """The largest plain batch (`protocol.records.read_plain_batch`) that can be stored unchanged after a timestamp
-        check.
+        """The size of the largest batch that the fast path (`append_plain`) may store unchanged.
 
         0 if the topic configs require more checks of every batch."""
         if (

@@ -112,9 +112,10 @@ class LogManager:
     # --- start -----------------------------------------------------------------------------------------------------
 
     def find_synced(self, journal: Journal) -> None:
-        """Find the SYNCED entries of the journal.
+        """Find the journal's SYNCED entries, which say up to which offset a log's segments were synced.
 
-        Call it before `load_all` if there is a journal, see synced_entries.py. Raises StorageError."""
+        Call it before `load_all` if there is a journal: a log that ends before that offset is damaged, and opening it
+        must not change its files (synced_entries.py). Raises StorageError."""
         if journal.has_references:
             self._opening.synced = SyncedLogs(journal.replay())
 
@@ -179,7 +180,7 @@ class LogManager:
         return applied
 
     def replay_journal(self, journal: Journal, *, now_ms: int = 0) -> int:
-        """Apply all entries of the journal, see `replay`. Raises StorageError."""
+        """Read the journal and `replay` it. Returns how many entries belonged to a log. Raises StorageError."""
         if self._opening.lacks_records:
             self._opening.load_begun_again(journal.replay())
         self._decide_later_segments()
@@ -189,7 +190,9 @@ class LogManager:
 
     @property
     def has_cut_unjournalled(self) -> bool:
-        """Whether the replay removed records that may have been acknowledged, see `LogOpening`."""
+        """Whether the replay repeated a truncation, and so removed later records that the journal does not have.
+
+        These records may have been acknowledged."""
         return self._opening.has_cut_unjournalled
 
     def _decide_later_segments(self) -> None:
@@ -209,8 +212,9 @@ class LogManager:
     def name_returned(self, journal: Journal) -> None:
         """Durably record the directories that an operator has put back, in the journal and in the checkpoint files.
 
-        Call it at the start, while no other thread commits. Without the checkpoint files, the next start would treat
-        the directories as put back again, and refuse them if a power failure has cut records that were not synced.
+        Call it at the start, while no other thread commits the journal. If only the journal recorded them, the next
+        start would treat the directories as newly put back. It would then refuse them if a power failure had cut off
+        unsynced records.
 
         Raises StorageError."""
         if keys := self.journal_returned(journal):
@@ -264,7 +268,7 @@ class LogManager:
         return (topic, partition) in self._opening.reopenable
 
     def reopenable_partitions(self) -> list[TopicPartition]:
-        """Returns the offline partitions that may be opened now because there is enough disk space.
+        """Returns the offline partitions to try again: their error may be temporary, and they fit on the disk.
 
         Call `reopen` for each. If `is_replaying` is then true, call `replay_entry` for every journal entry, and
         `finish_reopening`. No checkpoint may run at the same time. The partitions are offline until the end."""
@@ -365,7 +369,8 @@ class LogManager:
     def name_directories(self, keys: Iterable[TopicIdPartition]) -> None:
         """Durably record the creation ids of partitions that got a new directory, because theirs was missing.
 
-        If an operator puts the former one back, the next start must know that another one was used since."""
+        If an operator restores the missing directory, its creation id differs from the recorded one. The next start
+        then knows that another directory was used in between."""
         try:
             self.files.name_directories(self.disk, keys)
         except StorageError as error:
@@ -433,13 +438,16 @@ class LogManager:
         self._directories.set_aside(log.topic, log.partition, log.topic_id)
 
     def _forget(self, log: PartitionLog) -> None:
-        # Close the log first: no thread may then write to the directory or to its entries in the checkpoint files.
+        # Close the log first, so that no worker thread can write to its directory or bring back its entries in the
+        # checkpoint files.
         self._drop(log, f"{log} was deleted")
         self.files.forget((log.topic, log.partition))
         self.files.forget_creation((log.topic_id, log.partition))
 
     def take_deleted(self, now_ms: int, *, at_once: bool = False) -> list[str]:
-        """Returns paths whose delay is over, or all `at_once`. Pass them to `remove_paths` on a worker thread."""
+        """Returns the paths of deleted files and directories that are due for removal, or all of them with `at_once`.
+
+        Pass them to `remove_paths` on a worker thread."""
         return self._directories.deletions.take(now_ms, at_once=at_once)
 
     # --- housekeeping ----------------------------------------------------------------------------------------------
@@ -465,11 +473,12 @@ class LogManager:
 
         If `logs` are given, only these are synced, and `sequence` must be 0.
 
-        `run` may start once the journal is durable up to its current end. A recovery point must not be ahead of the
-        journal: replay would otherwise mix records of two histories."""
+        Call `run` on the result only once the journal is durable up to its current end. Otherwise a recovery point
+        could be ahead of the journal, and a replay could mix the log's records with those that they have replaced."""
         checkpoint = yield from self._checkpoints.begin(logs)
         self.files.checkpoint_began()
-        # Failed logs are not synced, and offline logs have not applied their entries. The journal must keep them.
+        # Let the journal be trimmed only if no log still needs its entries. A failed log does, because it is not
+        # synced. An offline log does, because it has not applied them.
         if not self.offline and not any(log.failure for log in self._checkpoints.dirty):
             checkpoint.sequence = sequence
         return checkpoint

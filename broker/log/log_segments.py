@@ -25,7 +25,9 @@ USED_POSITIONS_KEPT = 4
 
 
 class ReadPositions:
-    """Maps offsets to (segment, position): the ends of reads, and some starts of recent reads."""
+    """A cache from offset to (segment, file position), which saves index lookups for sequential readers.
+
+    `_ends` has the offsets at which reads ended. `_used` has a few at which recent reads started."""
 
     __slots__ = ("_ends", "_used")
 
@@ -36,7 +38,8 @@ class ReadPositions:
     def use(self, offset: int) -> tuple[Segment, int] | None:
         """Returns the segment and position for a read from `offset`, or None if they are not remembered.
 
-        The entry moves from the ends of reads to the starts, because this reader will next ask for a later offset."""
+        A found entry moves from `_ends` to the smaller `_used`. This reader will next ask for a later offset, so only
+        another reader close behind it can still need the entry."""
         place = self._ends.pop(offset, None)
         if place is None:
             return self._used.get(offset)
@@ -100,7 +103,8 @@ class LogSegments(Sequence[Segment]):
         self.replacements = 0  # how often `replace` was called
         self.read_positions = ReadPositions()
         self.stored_slices = StoredSlices(disk)
-        # In order, because segments are added at the end. A plain list, because the threads of checkpoints read it.
+        # Sorted by base offset, because new segments are appended. A plain list, so that checkpoint threads can read
+        # it.
         self._segments = list(segments)
         self._changed_segments: dict[int, Segment] = {}
         self._changed_files: dict[str, None] = {}  # an ordered set
@@ -186,7 +190,8 @@ class LogSegments(Sequence[Segment]):
     def set_damage(self, segment: Segment, damage: Sequence[Damage]) -> None:
         """Record the damaged ranges of a segment. From now on, reads omit these bytes, and no others.
 
-        Raises StorageError if a restart would forget the damage."""
+        A marker file keeps the segment marked as damaged after a restart. Raises StorageError if that file cannot be
+        created or removed."""
         segment.damage = tuple(damage)
         self.read_positions.clear()
         if damage:
@@ -227,7 +232,9 @@ class LogSegments(Sequence[Segment]):
     # --- removing --------------------------------------------------------------------------------------------------
 
     def release_files(self, segments: Iterable[Segment]) -> None:
-        """Let unsent responses hold the files of `segments` open. Call it before the files are removed or replaced."""
+        """Keep the files of `segments` open for fetch responses that still have to send bytes from them.
+
+        Call it before the files are removed or replaced."""
         self.stored_slices.before_removal({segment.log_path for segment in segments})
 
     def truncation_point(self, offset: int) -> TruncationPoint:
@@ -313,12 +320,12 @@ class LogSegments(Sequence[Segment]):
         self._changed_segments[self.active.base_offset] = self.active
 
     def file_changed(self, path: str) -> None:
-        """Include another new file of the directory in the next checkpoint."""
+        """Make the next checkpoint sync a producer snapshot or transaction index, and the directory that names it."""
         self._changed_files[path] = None
         self._directory_changed = True
 
     def directory_changed(self) -> None:
-        """Sync the names in the directory at the next checkpoint."""
+        """Make the next checkpoint sync the log's directory, so that created and removed files survive a crash."""
         self._directory_changed = True
 
     def take_changes(self) -> ChangedFiles:

@@ -4,7 +4,8 @@ v0–v1 carry message sets of magic 0, v2 of magic 1 (KIP-32); both are converte
 v7 allows zstd (KIP-110). v8 answers with the records that were refused (KIP-467). v9 is flexible. v10 names the
 current leader with an error (KIP-951). v12 belongs to transactions V2 (KIP-890). v13 names topics by id (KIP-516).
 
-Kafka 4 serves v3–v13 and advertises 0 (KAFKA-18659): librdkafka before 2.11 finds compression by it. Here 0–2 work.
+Kafka 4 serves only v3–v13, but advertises v0 too, because librdkafka before 2.11 disables compression otherwise
+(KAFKA-18659). Millstream also serves v0–v2.
 
 Records are appended synchronously, in the order in which the connection received them. `pending.py` describes
 what the request then waits for. If a batch takes long to validate, `LargeBatches` appends it later. The next request of
@@ -297,7 +298,8 @@ class GeneralProduce(PendingProduce):
     def wait_until_durable(self) -> None:
         """Begin to wait for the group commit, also with acks=0. Call it when all but the large batches are appended.
 
-        The request's bytes count as memory in use until the commit. Otherwise a producer could be faster than the disk.
+        Even acks=0 waits, so that the request's bytes count as memory in use until the commit. Otherwise a producer
+        that is faster than the disk could fill the memory.
         """
         if any(promise is not NO_PROMISE for promise in self.promises):
             self.services.partitions.when_durable(self.durable)

@@ -30,15 +30,17 @@ from millstream.protocol.produce_responses import AppendedNumbers, produce_respo
 # All requests share this object, because it has nothing to cancel.
 PIPELINED = Deferred()
 
-# From this size on, the fast path checks how long a request blocks the event loop. A smaller request has at most 120
-# batches, and none unpacks to more than 1 MiB.
+# For requests of at least this size, the fast path checks how long it has blocked the event loop. A smaller request
+# cannot take long: it has space for at most 120 batches, and none decompresses to more than 1 MiB.
 _LONG_REQUEST_BYTES_MIN = 8192
 
-# A placeholder for `count_usage`, which only checks the type of a response. The fast path creates no response object.
+# An empty response to pass to `count_usage`, which only checks its type. The fast path has no response object of its
+# own, because it encodes the bytes directly.
 _RESPONSE = ProduceResponse()
 
 FLEXIBLE_MIN_VERSION = 9
-# Bytes before the message of a response: size and correlation id, and the tagged fields of flexible versions.
+# Bytes before the body of a response: the size and the correlation id. Flexible versions add one byte for the header's
+# empty tagged fields.
 HEADER_BYTES = 8
 FLEXIBLE_HEADER_BYTES = 9
 
@@ -49,8 +51,8 @@ LocalTopic = tuple[bytes, Mapping[int, Partition], list[PartitionSpan]]
 class FastProduce(PendingProduce):
     """A produce request of the fast path. Call `append_all` or `take_over` directly after creating it.
 
-    `encoded` is the response, encoded in advance. `corrections` replaces its results for the rare partitions that were
-    refused or appended later, by their index in the request."""
+    `encoded` is the response, encoded in advance. `corrections` has the real results of the rare partitions that were
+    refused or appended later, by their position in the request. They replace the results in `encoded`."""
 
     __slots__ = ("corrections", "encoded", "response")
 
@@ -94,7 +96,7 @@ class FastProduce(PendingProduce):
     def _append_general(
         self, topic: bytes, index: int, partition: Partition | None, records: memoryview, now_ms: int
     ) -> tuple[int, int, int, int]:
-        """Append a batch that the fast path does not take: it is not plain, is invalid, or takes too long."""
+        """Append a batch as the general path does, if `append_plain` declines it or the request has run too long."""
         place = len(self.promises)
         try:
             result = self.append(partition or self._find(topic, index), records, now_ms)

@@ -1,6 +1,7 @@
 """Serves produce requests during a controlled shutdown: passes their records on to the new leaders.
 
-See `cluster/handover.py`.
+Producers then get no error, after which most clients would pause before they retry. `cluster/handover.py` has the state
+of the shutdown and the connections to the new leaders.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from millstream.protocol.messages.produce import (
     TopicProduceResponse,
 )
 
-# A request with more partitions is answered with NOT_LEADER_OR_FOLLOWER, and its client finds the new leaders.
+# The most partitions in a request that is passed on. A larger request gets NOT_LEADER_OR_FOLLOWER, and its client finds
+# the new leaders itself.
 PARTITIONS_MAX = 500
 # Software names of clients whose records are not passed on to the new leader. They switch at once when an error
 # response names that leader (KIP-951), but pause when a connection is closed. So they get the error.
@@ -31,8 +33,8 @@ FOLLOW_LEADER_HINTS = frozenset({"kgo"})
 # Errors with which the new leader denies this node the write. It checks the permissions of this node, which may be
 # fewer than the client's, so the client must send the records itself.
 NODE_DENIED = frozenset({ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED})
-# How often to send the records to a new leader, which may not have learned of its election yet. With the pauses of
-# `RETRY_S`, the attempts take about two seconds.
+# The most attempts to send records to a new leader, which refuses them until it learns of its election. With pauses of
+# `RETRY_S`, all attempts take about two seconds.
 ATTEMPTS_MAX = 400
 RETRY_S = 0.005
 
@@ -43,7 +45,7 @@ async def produce_at_new_leaders(
     request: ProduceRequest,
     produce_here: Callable[[], Awaitable[Deferred]],
 ) -> Deferred:
-    """Pass the records on to the new leaders. The caller has waited until other brokers lead.
+    """Pass the records on to the new leaders. The caller has waited for the leadership to move.
 
     Calls `produce_here` instead if this broker still leads a partition."""
     if context.session.client_software_name in FOLLOW_LEADER_HINTS:
@@ -55,7 +57,8 @@ async def produce_at_new_leaders(
     deferred = Deferred()
     answering = _produce_all(services, context.api_version, request, batches, deferred)
     if all((topic.name or topic.topic_id, data.index) in services.handover.accepted for topic, data in batches):
-        # The connection's next request may start. The new leaders receive the records in the order of the requests.
+        # Each new leader has already accepted records from this node, so no retry is expected that could reorder them.
+        # Send in the background, and let the connection start its next request.
         services.handover.run(answering)
     else:
         await answering

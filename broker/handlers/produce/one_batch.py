@@ -1,8 +1,9 @@
 """Fastest path of produce requests: one plain batch for one partition, which is what librdkafka always sends.
 
-It needs no lists, and one object for the whole request. `begin` leaves all other requests to `fast_path.begin`. If
-anything happens while a request waits, `FastProduce` takes it over. A property test checks that all paths give the same
-responses.
+A plain batch is one that `read_plain_batch` accepts: it needs no special handling. This path builds no lists, and only
+one object for the whole request. `begin` leaves all other requests to `fast_path.begin`. The response is encoded in
+advance. If it may no longer be right after the wait, for example because of an error or a quota, `FastProduce` takes
+over the request. A property test checks that all paths give the same responses.
 """
 
 from __future__ import annotations
@@ -82,8 +83,8 @@ class OneBatchResponse(PendingResponse):
         self, connection: Connection, request_bytes: int, encoded: bytes, promise: Promise, request: _Request
     ) -> None:
         """`encoded` is the response that is sent if nothing goes wrong."""
-        # Hot path: skip the base class's `__init__`. Its other fields are only needed by `respond`, and `_hand_over`
-        # sets them before that is called.
+        # Hot path: skip `PendingResponse.__init__`, and set only the fields that sending `encoded` needs. `_hand_over`
+        # sets the remaining fields if the response must be built again.
         self.connection = connection
         self.request_bytes = request_bytes
         self.frame = None

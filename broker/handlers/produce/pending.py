@@ -6,8 +6,9 @@
 | all, no followers | the same |
 | all, with followers | the high watermark of each partition |
 
-A group commit covers all partitions, so the request waits for it once. Afterwards it checks the `Promise` of each
-partition, because the partition may have failed or changed its in-sync set in the meantime.
+A group commit covers all partitions, so the request waits for it once. A partition may fail or change its in-sync set
+during that wait. So each append takes a `Promise`, an object that records such an event, and the request checks it
+after the commit.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ NO_PROMISE = Promise(None)
 
 
 class PendingProduce:
-    """The waits of one produce request.
+    """Tracks what one produce request still waits for: large batches, the group commit, and replicas.
 
     `place` is the position of a partition in the request, counted over all topics. Subclasses make the response.
     """
@@ -65,10 +66,10 @@ class PendingProduce:
         self.acks = acks
         self.timeout_ms = timeout_ms
         self.has_transactional_id = has_transactional_id
-        # For each partition, in the order of the request: the `Promise` that says after the group commit whether its
-        # append still holds.
+        # One `Promise` for each partition, in the order of the request. After the group commit, it says whether the
+        # partition has failed or changed its in-sync set since the append.
         self.promises: list[Promise] = []
-        # Batches that `LargeBatches` has not appended yet.
+        # How many batches of this request still wait in `LargeBatches`, which appends the slow ones later.
         self.unappended = 0
         # The number of events that the response still waits for. It starts at 1, for the group commit; see `durable`.
         self.outstanding = 1
@@ -82,7 +83,7 @@ class PendingProduce:
         raise NotImplementedError
 
     def complete(self) -> None:
-        """No wait is left: send the response."""
+        """Send the response. Called when the request has nothing left to wait for."""
         raise NotImplementedError
 
     def append(self, partition: Partition, records: bytes | memoryview, now_ms: int) -> AppendResult | None:
