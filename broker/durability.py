@@ -37,7 +37,7 @@ COMMIT_DELAYS_MAX = 3
 # the commit.
 LARGE_COMMIT_BYTES_MIN = 256 * 1024
 
-# Threads that sync segments at the same time. The committer's thread syncs one more.
+# The most threads that `EarlySyncs` starts to sync segments in parallel, in addition to the committer's thread.
 SYNC_THREADS = 8
 
 
@@ -46,7 +46,9 @@ class Durability(Protocol):
 
     @property
     def references(self) -> Committer | None:
-        """The committer whose `append_reference` may be used. None if the journal must have all records."""
+        """The committer to call `append_reference` on, or None if this `flush` mode does not support references.
+
+        A reference is a journal entry that describes records in a segment file, instead of containing them."""
         ...
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
@@ -103,7 +105,7 @@ class Committer:
         self._wake_for_large = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
         # Size of the entries that were appended since the last `wake`.
         self._new_bytes = 0
-        # How often the next commit has been delayed. None if none is waiting.
+        # For how many event-loop iterations the next commit has been delayed. None if no commit is being delayed.
         self._delays: int | None = None
         # None in a simulation, which has no threads.
         self._early_syncs = EarlySyncs() if isinstance(self._worker, WorkerThread) else None
@@ -140,9 +142,11 @@ class Committer:
         *,
         is_optional: bool,
     ) -> None:
-        """Append an entry about `size_bytes` in other files, see `Journal.enqueue_reference`.
+        """Append a journal entry that describes `size_bytes` of data in other files, instead of containing the data.
 
-        `sync` may run twice, on different threads. After a failure, it must fail again or sync everything."""
+        `sync` makes these files durable, and runs before the entry is written. It may run twice, on different threads.
+        If one call fails, the next must fail, too, or sync all the data.
+        `is_optional`: the data can be found without the entry, so the entry may be lost after it was acknowledged."""
         sequence = self.journal.enqueue_reference(kind, [payload], sync, size_bytes, is_optional=is_optional)
         self._waiting.append((sequence, on_durable))
         if not self._is_busy:
@@ -157,7 +161,7 @@ class Committer:
     def wake(self) -> None:
         """Commit soon: when the loop has no more requests to handle, and after a few iterations at the latest.
 
-        A commit costs as much processor time as many small requests, so larger ones serve more clients."""
+        A commit costs as much processor time as many small requests, so fewer, larger commits raise the throughput."""
         new_bytes, self._new_bytes = self._new_bytes, 0
         if new_bytes >= LARGE_COMMIT_BYTES_MIN:
             self._wake_for_large()
@@ -234,9 +238,11 @@ class Committer:
 
 
 class EarlySyncs:
-    """Threads that sync segments before a commit needs it. The file system combines syncs at the same time.
+    """Threads that start to sync segments before the commit does. The file system combines concurrent syncs.
 
-    The commit calls each sync again. That waits for the thread and reports its error, or does the work itself.
+    The commit still calls each sync function. That call waits for the early sync and reports its error. If no early
+    sync has run, the call syncs the segment itself.
+
     A `ThreadPoolExecutor` would need several locks for each sync, and hold the GIL, which delays the event loop.
     """
 
@@ -280,10 +286,12 @@ class EarlySyncs:
 class IntervalCommitter:
     """`flush=interval`: entries are acknowledged from the page cache, and synced after so many records or ms.
 
-    A power failure loses at most the last interval (`log.flush.interval.*`). The crash of a process loses nothing: the
-    segments have all records, and the replay of the journal removes none of them. It would, if the journal had a
-    truncation, but not the records that were appended afterwards. So after a truncation, entries are acknowledged when
-    they are synced, until a checkpoint has trimmed the journal. The same is true at the start if there is a journal.
+    A power failure loses at most the last interval (`log.flush.interval.*`). The crash of a process loses nothing,
+    because the segments have all records.
+
+    A truncation in the journal needs care. Its replay after a crash would also remove later records, unless the journal
+    has these records, too. So after a truncation, entries are acknowledged only when they are synced, until a
+    checkpoint has removed the truncation from the journal. The same applies to entries left from an earlier run.
     """
 
     references = None
@@ -307,8 +315,8 @@ class IntervalCommitter:
         self._waiting: deque[tuple[int, OnDurable]] = deque()
         self._appended_count = 0
         self._synced_count = 0
-        # The journal's next sequence number after the last `append`. If the journal's own differs, it has other
-        # entries, such as a truncation or those of an earlier run.
+        # The journal's next sequence number after the last `append`. If the journal has moved on by the next `append`,
+        # it has entries from elsewhere, such as a truncation or an earlier run. Their replay may remove records.
         self._next_sequence = 1
         # The sequence number of the last journal entry whose replay may remove records. 0 if there is none.
         self._last_removal = 0
@@ -331,7 +339,7 @@ class IntervalCommitter:
 
     def after_all(self, on_durable: OnDurable) -> None:
         if self._committer.has_failed:
-            on_durable()  # no later sync would run it; `Committer` does the same
+            on_durable()  # Call it now: after a failure, there is no later sync that would call it.
         else:
             self._waiting.append((self._appended_count, on_durable))
 
@@ -358,7 +366,8 @@ class IntervalCommitter:
         """Whether entries must be synced before they are acknowledged."""
         if self._last_removal and self._last_removal < self._journal.first_sequence:
             self._last_removal = 0
-        # Above the limit, the disk cannot keep up. Unsynced entries would fill the memory.
+        # Sync first if the journal has an entry whose replay may remove records. Also sync first if the disk cannot
+        # keep up, because unsynced entries would fill the memory.
         return self._last_removal > 0 or self._unsynced_bytes >= UNSYNCED_BYTES_MAX
 
     def _commit(self) -> None:
@@ -376,7 +385,7 @@ class PageCache:
 
     def __init__(self, *, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        # The callbacks that the next `wake` runs, when the segments are written, too.
+        # The `on_durable` callbacks of appended entries. The next `wake` runs them: by then the segments are written.
         self._acknowledged: list[OnDurable] = []
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
@@ -413,7 +422,8 @@ def durability_of(
 def replace_journal(journal: Journal, filesystem: Filesystem, data_directory: str) -> Journal:
     """Replace the journal with an empty one, for a run with flush=os.
 
-    That run does not journal its appends. If a later run replayed the old entries, it would undo them.
+    With flush=os, appends bypass the journal. If a later run replayed the old journal entries, the replay would undo
+    these appends.
     """
     journal.close()
     current, former = f"{data_directory}/journal", f"{data_directory}/journal.former"
@@ -441,7 +451,7 @@ def resume_all(waiters: Iterable[Callable[[], None]]) -> None:
 def _no_wake() -> None:
     """Replaces `_wake_worker` after the journal's thread has ended, and does nothing.
 
-    Nothing would empty that thread's queue of wakes, which would grow with every request."""
+    Otherwise each request would add an item to that thread's queue, which is no longer read."""
 
 
 def _complete(waiting: asyncio.Future[None]) -> None:

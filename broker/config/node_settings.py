@@ -27,7 +27,7 @@ PROCESSES_MAX = 16
 NODE_ID_STEP = 1000
 # The subdirectory with the data of all processes but the first, in the data directory and in its backup.
 PROCESSES_DIRECTORY = "processes"
-# The listener between the processes of a single machine. Clients do not use it.
+# The name of the listener on which the processes of `serve --processes N` talk to each other. Clients do not use it.
 BETWEEN_PROCESSES = "PROCESSES"
 # The settings that name topics and other things for a broker to create when it starts.
 SETUP_FILE, CREATE_TOPICS = "setup.file", "create.topics"

@@ -20,7 +20,8 @@ from millstream.broker.config.text_files import TextFileError, read_latin_1_file
 _BLANKS = " \t\f"
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _ESCAPE = re.compile(r"\\(u.{0,4}|.?)", re.DOTALL)
-# An escape in an environment variable. A line break with the next line's indent is one, too: the value continues.
+# Matches an escape in the value of an environment variable. A backslash before a line break continues the value, so
+# that match includes the line break and the next line's indent.
 _VARIABLE_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|[\\tnrf=:#! ]|\r?\n[ \t\f]*)")
 
 

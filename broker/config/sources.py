@@ -24,7 +24,7 @@ _BITNAMI_PREFIX = "KAFKA_CFG_"
 # KAFKA_HEAP_OPTS, or the variables that Kubernetes creates for a service named kafka.
 _TYPO_SIMILARITY = 0.85
 
-# Variables for other programs, which only look like typing errors.
+# Prefixes of keys that are meant for other programs. Their variables are ignored, even if they resemble a setting.
 _OF_OTHERS = ("confluent.", "schema.registry.url")
 
 _LISTENER_KEYS = ("listeners", "advertised.listeners")
@@ -39,7 +39,7 @@ def load_config(
 ) -> BrokerConfig:
     """Load the broker's config from a properties file, environment variables and `key=value` arguments.
 
-    `port` replaces that of the listener.
+    `port` replaces the port in `listeners`, which must then have only one listener.
 
     Raises ConfigError, which names the source of the invalid setting.
     """

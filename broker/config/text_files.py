@@ -15,15 +15,17 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
-# The size limit of a file, far more than a configuration needs. It keeps a wrong path, such as that of a log file, out
-# of the memory.
+# The size limit of a file, far more than a configuration needs. If a user names the wrong file, such as a large log
+# file, it is refused and does not fill the memory.
 FILE_BYTES_MAX = 16 * 1024 * 1024
 
 _MARKS = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 
 
 class TextFileError(ValueError):
-    """A file has no text. The message is the end of a sentence that begins with the name of the file."""
+    """A file is too large, or cannot be decoded as text.
+
+    The caller puts the file's name in front of the message, which reads like "is not UTF-8 text"."""
 
 
 def read_text_file(path: str) -> str:

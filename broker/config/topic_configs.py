@@ -153,7 +153,7 @@ def check_topic_changes(config: BrokerConfig, existing: Mapping[str, str], chang
     result.
     """
     outcome = validate_topic_configs(outcome_of(existing, changes), config=config, existing=existing)
-    # `outcome` contains neither removed nor ignored keys.
+    # Ignored keys are those that `outcome` lacks. It also lacks removed keys (None), but these changes must be kept.
     return {name: text for name, text in changes.items() if text is None or name in outcome}
 
 
@@ -178,7 +178,7 @@ def effective_topic_configs(config: BrokerConfig, overrides: Mapping[str, str]) 
 def topic_value(config: BrokerConfig, overrides: Mapping[str, str], name: str) -> Value:
     """The effective value of one topic setting: the topic's own, or else the broker's.
 
-    Do not compare the text in `overrides`: `TRUE` and `true` are the same value.
+    Use this function instead of reading `overrides`, whose text is not parsed: `TRUE` and `true` are the same value.
     """
     definition = topic_definition(name)
     if name in overrides:

@@ -17,8 +17,8 @@ from millstream.broker.metadata import (
 from millstream.broker.security import Acl, AclFilter
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# Limit of the ACL changes in one request. It is applied as a whole, so its records must fit into one entry of the
-# metadata log.
+# Limit of the ACL changes in one request. A request is applied atomically, so all its records must fit into one entry
+# of the metadata log.
 CHANGES_PER_REQUEST_MAX = 10_000
 COMPARED_PER_STEP = 500
 

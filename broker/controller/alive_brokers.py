@@ -1,8 +1,9 @@
 """Asks brokers for a sign of life, before the controller decides who replaces a failed one.
 
-A process that ends closes its connections. A node without power does not, so its session expires only seconds later.
-If another broker fails meanwhile, the controller must not count on such a node. It would remove complete replicas from
-the in-sync set of a leader that is gone, and that may come back without its files.
+A process that ends closes its connections, so the controller notices at once. A node that loses power does not, and
+seems alive until its session expires seconds later. If another broker fails meanwhile, the controller could make the
+dead node a leader, and remove replicas with all records from the in-sync set. If that node then came back without its
+files, no in-sync replica would have the records.
 
 An answer counts only if it is from the process that has registered: the node may have restarted.
 """
@@ -17,7 +18,7 @@ from millstream.broker.network import PeerUnreachable
 
 # How long to wait for a broker's answer to a probe. A live broker answers at once, unless it is briefly busy.
 ANSWER_MAX_S = 0.1
-# The incarnation id in the answer of a node whose version does not report it.
+# Stands in for the incarnation id of a node that runs an older release, which does not send that id.
 UNKNOWN_INCARNATION = bytes(16)
 
 # Returns the incarnation id of the process that runs on a node now. Raises PeerUnreachable.

@@ -22,8 +22,9 @@ NAMED_PARTITIONS_MAX = 10
 class BrokerChanges:
     """Proposes changes of brokers and leaders, but only while a majority of the voters is connected.
 
-    A change that is proposed without a majority could stay in the log, and be committed by a later controller. It would
-    then remove replicas from an in-sync set although they still have all records."""
+    Without a majority, this node may be the one that is cut off, so healthy brokers seem to have failed. Its proposal
+    could stay in the log, and be committed by a later controller. That would remove replicas from an in-sync set
+    although they still have all records."""
 
     def __init__(self, proposals: Proposals, watch: LeadershipWatch) -> None:
         self._proposals = proposals

@@ -1,8 +1,8 @@
 """Finds brokers that have failed, and fences them: others then lead their partitions.
 
 A broker has failed if its connections were closed, or if it sent no heartbeat for `broker.session.timeout.ms`. Before
-another one takes over, the controller makes sure that it is alive itself. A new controller first waits for the
-heartbeats of all brokers, for FIRST_HEARTBEATS_MAX_S at most.
+the controller elects a successor, it probes the candidates to make sure that they are alive. A new controller first
+waits for the heartbeats of all brokers, for FIRST_HEARTBEATS_MAX_S at most.
 """
 
 from __future__ import annotations
@@ -56,7 +56,9 @@ class BrokerFailures:
         probe: Probe,
         on_fence: Callable[[int], None],
     ) -> None:
-        """`node_id` and `incarnation_id` are those of this process."""
+        """`node_id` and `incarnation_id` identify this process.
+
+        `on_fence` is called with the id of a broker before that broker is fenced."""
         self._changes = changes
         self._watch = watch
         self._config = config
@@ -72,7 +74,8 @@ class BrokerFailures:
         # Brokers that have failed and are not fenced yet, with the reason.
         self._failed: dict[int, str] = {}
         # Brokers that registered again while the controller did not know whether the leaders of their partitions are
-        # alive. A new controller rebuilds this set from `BrokerRegistration.awaits_leaders`.
+        # alive. They may lack records, so they leave the in-sync set when its leader turns out to be alive. A new
+        # controller rebuilds this set from `BrokerRegistration.awaits_leaders`.
         self._restarted: set[int] = set()
         self._first_heartbeats: asyncio.TimerHandle | None = None
         # The task that probes the brokers that may take over from failed ones.
@@ -182,7 +185,7 @@ class BrokerFailures:
             if records and not self._changes.submit(
                 records, f"could not remove replicas from the in-sync sets of broker {node_id}"
             ):
-                # Mark the broker as silent, so that its next heartbeat calls this method again.
+                # Retry later: after `ended`, the broker's next heartbeat counts as its first one again.
                 self._sessions.ended(node_id)
         self._forget_restarted_if_known()
         self._fence_failed()
@@ -278,9 +281,11 @@ class BrokerFailures:
     def _fence_in_steps(self, broker: BrokerRegistration, reason: str) -> Steps[None]:
         """Move FENCED_PER_STEP partitions in each step. The last step moves the rest and fences the broker.
 
-        The broker is fenced last, because metadata responses wait for that before they name its partitions' leaders.
-        Other changes may be made between two steps. If the broker registers again, that decides on the remaining
-        partitions. If another node becomes the controller, it fences the broker again."""
+        The broker is fenced last, because metadata responses that name a failed leader wait until it is fenced. By
+        then, all its partitions must have moved.
+
+        Other changes may be made between two steps. If the broker registers again, the registration handles the
+        remaining partitions. If another node becomes the controller, that node starts the fencing again."""
         node_id = broker.node_id
         partitions = partitions_in_sync(self._changes.image, node_id)
         part = list(islice(partitions, FENCED_PER_STEP))

@@ -95,8 +95,9 @@ def decide_registration(
 ) -> tuple[list[MetadataRecord], int]:
     """Returns the records and the broker epoch. The epoch is the offset of the registration in the metadata log.
 
-    `silent`: brokers that have sent nothing to this controller. They may have failed together with this one.
-    `awaits_leaders`: see `BrokerRegistration`.
+    `silent`: brokers that have sent nothing to this controller. They may have failed at the same time as the
+    registering broker.
+    `awaits_leaders`: the controller does not know yet whether the leaders of this broker's partitions are alive.
 
     Raises KafkaError DUPLICATE_BROKER_REGISTRATION while another process with this id is alive. A process at the same
     address cannot be alive, because it would still hold the port.
@@ -157,9 +158,10 @@ def lost_directory(existing: BrokerRegistration | None, directory_id: bytes) -> 
 
 
 def has_old_copy(existing: BrokerRegistration | None, registration: Registration) -> bool:
-    """Whether the metadata log in the broker's directory ends before the broker's last registration.
+    """Whether the broker's data directory may be an old copy, such as a restored backup.
 
-    Then the directory is an old copy, or the broker failed between that registration and its first heartbeat."""
+    The sign is that its metadata log ends before the broker's last registration. This is also true if the broker failed
+    between that registration and its first heartbeat."""
     return existing is not None and 0 <= registration.metadata_offset < existing.broker_epoch
 
 
@@ -219,7 +221,8 @@ def _decide_shutdown(
 def decide_fence(image: MetadataImage, node_id: int, *, silent: Collection[int] = ()) -> list[MetadataRecord]:
     """Fence a broker until it sends heartbeats again. `silent`: other brokers that may have failed as well.
 
-    A broker that never became active is fenced already, but partitions may still be assigned to it as their leader."""
+    If the broker is fenced already, only its partitions change. A broker that has registered but never became active is
+    fenced, and may still be the leader of partitions."""
     broker = image.brokers.get(node_id)
     if broker is None:
         return []
@@ -236,7 +239,8 @@ def decide_unregistration(image: MetadataImage, node_id: int, *, silent: Collect
     broker = image.brokers.get(node_id)
     if broker is None:
         raise KafkaError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {node_id} is not registered")
-    # Treat all its records as lost: a later broker with this id has them only if it has the same directory.
+    # Treat the broker's replicas as lost. A broker that registers later with this id has their records only if it uses
+    # the same data directory.
     gone = decide_broker_gone(
         image,
         node_id,
@@ -249,7 +253,9 @@ def decide_unregistration(image: MetadataImage, node_id: int, *, silent: Collect
 
 
 def registered(image: MetadataImage, node_id: int, broker_epoch: int) -> BrokerRegistration:
-    """The registration of this incarnation. Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
+    """Returns the broker's registration, after checking that it has the epoch `broker_epoch`.
+
+    Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
     broker = image.brokers.get(node_id)
     if broker is None:
         raise KafkaError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {node_id} is not registered")

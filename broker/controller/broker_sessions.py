@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from millstream.broker.metadata import ReplicaReports
 from millstream.protocol import TopicIdPartition
 
-# An unclean election waits that long for the reports of all active replicas.
+# How long an unclean election waits for all active replicas to report, in heartbeats, where their logs end.
 REPORTS_MAX_MS = 1000
 
 
@@ -91,14 +91,14 @@ class ReportedReplicas:
             self._changed.set()
 
     def overdue(self, node_id: int, now_ms: int) -> set[TopicIdPartition]:
-        """The partitions that this broker has reported for at least REPORTS_MAX_MS.
+        """The partitions for which an unclean election has waited long enough for the reports of other brokers.
 
-        By now, the other brokers should have reported their replicas of these partitions, too."""
+        The wait lasts REPORTS_MAX_MS, from the first heartbeat in which `node_id` reported its own replica."""
         since_ms = self._since_ms.get(node_id, {})
         return {key for (key, _), first_ms in since_ms.items() if now_ms - first_ms >= REPORTS_MAX_MS}
 
     async def wait_until(self, is_complete: Callable[[], bool]) -> None:
-        """Returns when the reports are complete, or after REPORTS_MAX_MS."""
+        """Wait for replica reports in heartbeats until `is_complete()` is true, but at most for REPORTS_MAX_MS."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(REPORTS_MAX_MS / 1000):
                 while not is_complete():

@@ -1,7 +1,8 @@
 """The active controller's answers to brokers, and to operators who move or elect leaders.
 
-The rules in `broker_registry`, `leadership`, `lost_replicas` and `isr_changes` decide on replicated state. This module
-has what brokers report in their heartbeats. `broker_failures` finds out which of them have failed.
+The functions in `broker_registry`, `leadership`, `lost_replicas` and `isr_changes` decide which metadata records to
+write. This module calls them, and keeps in memory what brokers report in their heartbeats. `broker_failures` finds out
+which brokers have failed.
 """
 
 from __future__ import annotations
@@ -165,7 +166,7 @@ class BrokerManager:
         if decision.records:
             _warn_of_awaited_files(image, node_id, decision.records)
             committed = self._changes.propose(decision.records)
-        # The following steps come after the proposal, so that their decisions already see the replicas that this
+        # The calls below may elect leaders. They come after the proposal, so that they do not elect a replica that this
         # heartbeat reported as lost.
         if node_id in silent:
             self._failures.first_heartbeat_received(node_id)
@@ -321,7 +322,7 @@ def _named(image: MetadataImage, records: Sequence[PartitionChangeRecord]) -> st
 
 
 def _warn_of_awaited_files(image: MetadataImage, node_id: int, records: Sequence[MetadataRecord]) -> None:
-    """Log the partitions that have no leader because this broker lost their records."""
+    """Log the partitions that `records` leave without a leader, because broker `node_id` has lost their data."""
     waiting = [
         f"{image.topics_by_id[each.topic_id].name}-{each.partition} ({_awaited(image, node_id, each)})"
         for each in records

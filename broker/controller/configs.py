@@ -34,7 +34,8 @@ def _as_stored(changes: Iterable[ConfigChange]) -> Iterator[ConfigChange]:
             yield resource_type, name, values
             continue
         apart = {key: value for key, value in values.items() if is_stored_apart(key)}
-        # Broker settings that would make nodes of earlier releases fail are stored under a separate resource name, with
-        # `APART_SUFFIX`. Also remove them from the plain resource name, where an earlier release may have stored them.
+        # Nodes of earlier releases fail if they find certain broker settings under a broker's resource name. So store
+        # these settings under that name plus `APART_SUFFIX`. Set them to None under the plain name, which removes any
+        # value that an earlier release stored there.
         yield resource_type, name, {**values, **dict.fromkeys(apart)}
         yield resource_type, name + APART_SUFFIX, apart

@@ -211,7 +211,8 @@ class Controller:
         error = results[0].error
         if error is not None and error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
             raise error.copy()
-        # If the topic is proposed but not committed yet, `records` is empty, and the future is the latest proposal's.
+        # If an earlier, uncommitted proposal already creates the topic, `records` is empty. `submit` then returns the
+        # future of the latest proposal, so the caller still waits until the topic is committed.
         future = self.proposals.submit(records)
         self._remember_creation(results, future)
         return future

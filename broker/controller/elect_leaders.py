@@ -28,7 +28,8 @@ def decide_elections(
 
     None means that a new leader was elected.
 
-    `reports` say which replicas have the most records, and which cannot be read. An unclean election needs both."""
+    `reports` has what brokers reported about their replicas. An unclean election uses it to skip unreadable replicas,
+    and to choose the replica with the most records."""
     records: list[MetadataRecord] = []
     outcomes: list[KafkaError | None] = []
     absent = AbsentPartitions(image)

@@ -1,11 +1,15 @@
 """Feature levels: the finalized levels of the cluster, and their upgrades (KIP-584, KIP-778).
 
 A level decides which record formats nodes may write for each other. It can only rise to a level that all voters and all
-registered brokers support. Nodes report what they support on each connection and in their registration. The level of
-metadata.version is never lowered, because records in its format may exist already. That of transaction.version can be:
-nodes read both formats, and serve both generations of clients at every level. share.version is not lowered from 2,
-because nodes of former versions cannot read the state of records that wait for a dead letter. Kafka permits that. Other
-rules and messages are those of Kafka's FeatureControlManager.
+registered brokers support. Nodes report what they support on each connection and in their registration.
+
+Downgrades:
+- metadata.version is never lowered, because records in its format may exist already.
+- transaction.version can be lowered: at every level, nodes read both formats and serve old and new clients.
+- share.version is not lowered from 2, although Kafka permits it. Older nodes cannot read the state of records that
+  wait to be written to a dead-letter topic.
+
+Other rules and messages are those of Kafka's FeatureControlManager.
 """
 
 from __future__ import annotations

@@ -44,7 +44,8 @@ def _transaction_state(config: BrokerConfig, image: MetadataImage) -> NewTopic:
         "cleanup.policy": "compact",
         "compression.type": "uncompressed",
         "segment.bytes": str(config.transaction_state_log_segment_bytes),
-        # A transaction that was decided by an out-of-sync replica could end differently on each partition.
+        # An out-of-sync leader may not know how a transaction was decided. It could abort the transaction on some
+        # partitions although others have committed it.
         "unclean.leader.election.enable": "false",
         "min.insync.replicas": str(min(config.transaction_state_log_min_isr, replication_factor)),
     }
@@ -74,7 +75,7 @@ def _schemas(config: BrokerConfig, image: MetadataImage) -> NewTopic:
     replication_factor = default_replication_factor(image, config)
     configs: dict[str, str | None] = {
         "cleanup.policy": "compact",
-        # An out-of-sync leader may lack the newest ids, and would assign them again.
+        # An out-of-sync leader may lack the newest schema ids, and would assign them again.
         "unclean.leader.election.enable": "false",
         "min.insync.replicas": str(min(2, replication_factor)),
     }

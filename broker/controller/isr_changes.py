@@ -25,7 +25,8 @@ def decide_isr_changes(
 ) -> tuple[list[MetadataRecord], AlterPartitionResponse]:
     """Returns the records and the response for an AlterPartition request.
 
-    `request` has the fields of v3. The second change of the same partition gets an error."""
+    The caller converts older requests to version 3. If the request changes a partition twice, the second change gets
+    INVALID_REQUEST."""
     records: list[MetadataRecord] = []
     response = AlterPartitionResponse()
     changed: set[tuple[bytes, int]] = set()

@@ -10,11 +10,11 @@ A new controller does not know at first which brokers are alive. Until a leader 
 have failed together with its followers, so these stay in the set. `decide_broker_alive` removes them when the leader
 turns out to be alive.
 
-A broker that comes back without committed records is not elected while the set has another member. If it comes back
-with another disk, it is never elected: the partition waits for the directory that is known to have all records
-(`last_directory`, after KIP-858). An eligible replica leads instead as soon as it is active, because its broker has
-then reported what it lost. If the topic sets `unclean.leader.election.enable`, the active replica with the most records
-leads instead, see lost_replicas.py.
+A broker that has lost committed records is not elected while the set has another member. If it comes back with another
+disk, it is never elected: the partition waits for the directory that is known to have all records (`last_directory`,
+after KIP-858). Two other replicas can end that wait (lost_replicas.py):
+- An eligible replica (KIP-966) leads as soon as it is active, because its broker has then reported what it lost.
+- With `unclean.leader.election.enable`, the active replica with the most records leads.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from millstream.broker.metadata import (
 MayBeUnclean = Callable[[str], bool]
 # Whether a broker is known to have lost committed records of a partition. Arguments: topic id, partition.
 IsIncomplete = Callable[[bytes, int], bool]
-# Topic id, partition and topic name.
+# A partition that has a given broker in its in-sync set: topic id, the partition's metadata, and topic name.
 InSyncPartition = tuple[bytes, PartitionImage, str]
 
 
@@ -79,16 +79,19 @@ def holds_everything(
 
 
 def replaces_last_member(partition: PartitionImage, node_id: int) -> bool:
-    """Whether this eligible replica may lead, because the last in-sync replica came back without its files."""
+    """Whether `node_id` may lead in place of the last in-sync replica, which came back without its files.
+
+    Only an eligible replica (KIP-966) may: it is out of sync, but has all committed records."""
     return partition.leader == NO_LEADER and bool(partition.last_directory) and node_id in partition.eligible_replicas
 
 
 def elect_eligible(topic_id: bytes, partition: PartitionImage, active: Collection[int]) -> PartitionChangeRecord | None:
     """Returns the change that makes an active eligible replica the leader and the only in-sync replica.
 
-    None if there is none.
+    Returns None if no eligible replica (KIP-966) is active.
 
-    The others stay eligible, because a single replica commits nothing."""
+    The other eligible replicas stay eligible. The new leader alone is below min.insync.replicas, so it commits no
+    records that they lack."""
     leader = choose_leader(partition.replicas, [each for each in partition.eligible_replicas if each in active])
     if leader == NO_LEADER:
         return None
@@ -106,11 +109,11 @@ def decide_broker_gone(
     silent: Collection[int] = (),
     partitions: Iterable[InSyncPartition] | None = None,
 ) -> list[PartitionChangeRecord]:
-    """Changes of all partitions that have this broker in their in-sync set, when it stops or restarts.
+    """Returns the new leaders and in-sync sets of the partitions of a broker that has stopped or restarted.
 
-    `partitions`: only decide on these, see `partitions_in_sync`.
-    `comes_back`: it registers again at this moment. It keeps leading partitions that no other broker can lead.
-    `lost_directory`: the id of the directory that it had before and no longer has.
+    `partitions`: the partitions to change. By default, all that have the broker in their in-sync set.
+    `comes_back`: the broker is registering again. It keeps leading partitions that no other broker can lead.
+    `lost_directory`: the id of the broker's former data directory, if it no longer has that directory.
     `silent`: brokers that may have failed as well, although they are not fenced yet. They are not elected, and the
     partitions that they lead do not change.
 
@@ -164,12 +167,14 @@ def decide_not_eligible(image: MetadataImage, node_id: int, is_incomplete: IsInc
 def decide_broker_back(
     image: MetadataImage, node_id: int, *, may_be_unclean: MayBeUnclean
 ) -> list[PartitionChangeRecord]:
-    """Returns the changes for a broker that is unfenced.
+    """Returns the elections that follow when a broker is unfenced.
 
-    It leads partitions without a live leader, and those that it led before, in a new epoch.
+    The broker takes over partitions without a live leader if it has all their committed records. Partitions that it led
+    before get a new leader epoch. Inactive replicas leave the in-sync set, because the new leader commits records
+    without them.
 
-    Inactive members leave the in-sync set, because the new leader commits records without them. An unclean election is
-    only made for partitions without other replicas: for the others, the brokers first report what they have."""
+    An unclean election is held here only if the broker is the partition's only replica. With several replicas, that
+    election waits until their brokers have reported where their logs end."""
     records, own = [], image.brokers[node_id]
     for topic_id, topic in image.topics_by_id.items():
         for partition in topic.partitions:
@@ -194,9 +199,10 @@ def decide_broker_alive(
 ) -> list[PartitionChangeRecord]:
     """Returns the changes for the first heartbeat that a new controller gets from a broker.
 
-    The broker has run since the former controller registered it. So it may have committed records without the members
-    that failed meanwhile. These leave the in-sync set, also those that are back. `restarted`: brokers that registered
-    again before this heartbeat. They may lack records.
+    The broker has kept running through the change of controller. As a leader, it may have committed records without the
+    in-sync replicas that failed meanwhile. So these replicas leave the in-sync set, even if they run again.
+
+    `restarted`: brokers that registered again before this heartbeat. They may lack records.
     """
     records: list[PartitionChangeRecord] = []
     if not is_active(image, node_id):
@@ -222,9 +228,10 @@ def decide_unreachable_leaders(
 
     `unreachable`: by broker, the leaders that it cannot fetch from.
 
-    A leader is replaced when all its active followers report it. The successor is in sync, and no broker reports it.
-    More brokers must report the leader than the successor reports itself. Otherwise the successor may be the isolated
-    one. So if two brokers lose only the link between them, both keep their partitions.
+    A leader is replaced when all its active followers report it as unreachable. The successor must be in sync, and no
+    broker may report it as unreachable. Also, the successor must have reported fewer leaders than there are brokers
+    that report the old leader. Otherwise the successor may be the broker that is cut off. So if two brokers lose only
+    the link between them, both keep their partitions.
 
     The old leader leaves the in-sync set, so that writes do not wait for it. It rejoins when it has caught up."""
     reports = {node_id: named for node_id, named in unreachable.items() if is_active(image, node_id)}

@@ -5,16 +5,16 @@ A broker reports them before it is unfenced, so such a replica is never elected 
 | the in-sync set | decision |
 |---|---|
 | has other members | the replica leaves it; the partition has another leader, or waits for one of the others |
-| has no other member, but an eligible replica is active | this one leads |
+| has no other member, but an eligible replica is active | the eligible replica leads |
 | has no other member | the partition waits until the files are restored (`FILES_LOST`), or for an eligible replica |
-| the same, and no replica ever had a record | the partition was created shortly before a crash: any replica leads |
+| has no other member, and no replica ever had a record | any replica leads: the crash came soon after the creation |
 | has no active member, and the topic allows unclean elections | the active replica with the most records leads |
 
 **Eligible replicas (KIP-966)** may lead although they are not in sync. While the in-sync set is smaller than
 `min.insync.replicas`, the high watermark does not move. So a replica that leaves the set then, or made it that small,
-keeps all committed records. It never leads before its broker has reported what it lost. It may have lost its files,
-too, and then the partition must still wait for those of the in-sync replica. `complete_records` adds the eligible
-replicas to every change of an in-sync set. Only changes that know better say so themselves.
+keeps all committed records. It never leads before its broker has reported what it lost. If it has lost its files, too,
+the partition must still wait for the files of the in-sync replica. `complete_records` adds the eligible replicas to
+every change of an in-sync set, unless the change sets them itself.
 
 A follower also reports a leader that lacks committed records, for example because a power failure took them. If the
 leader has committed nothing since its election, the follower replaces it, and nothing is lost.
@@ -70,7 +70,7 @@ def decide_lost_replicas(
     *,
     silent: Collection[int] = (),
 ) -> list[PartitionChangeRecord]:
-    """Changes of the partitions that count on a replica whose broker reports that it lost records.
+    """Returns the changes for in-sync or eligible replicas that broker `node_id` reports to have lost records.
 
     `silent`: other brokers that may have failed, although they are not fenced yet. They are not elected."""
     records = []
@@ -119,10 +119,10 @@ def decide_found_replicas(
     may_be_unclean: MayBeUnclean = lambda topic: False,
     overdue: Collection[TopicIdPartition] = (),
 ) -> list[PartitionChangeRecord]:
-    """Partitions that this active broker can lead, according to its latest reports and those of the others.
+    """Returns the elections that the latest replica reports of the active broker `node_id` make possible.
 
-    An unclean election also chooses other brokers. It needs the reports of all active replicas, except for `overdue`
-    partitions."""
+    A clean election makes this broker the leader. An unclean election may choose another broker. It waits for the
+    reports of all active replicas, except for `overdue` partitions, which have waited long enough."""
     records = []
     for topic, partition, report in _known(image, reports.get(node_id, {})):
         if node_id not in partition.replicas:
@@ -186,11 +186,13 @@ def missing_reports(
 def elect_most_complete(
     image: MetadataImage, topic_id: bytes, partition: PartitionImage, reports: ReportsByNode
 ) -> PartitionChangeRecord | None:
-    """An unclean election: no active replica is known to have all records. None if no active replica can be read.
+    """Returns an unclean election of the active replica with the most records. None if no active replica can be read.
 
-    The replica with the most records leads, as far as the brokers reported it; else the first one. A replica without a
-    report may have records, so it comes before one that has none. But if it is in sync, it lost its files: otherwise it
-    would lead. Records that only inactive replicas hold are lost."""
+    Records that only inactive replicas hold are lost. The order of preference is:
+    1. Replicas that reported records, by the last leader epoch and the end offset of their logs.
+    2. Out-of-sync replicas without a report, which may have records.
+    3. Replicas that reported an empty log, and in-sync replicas without a report. The latter must have lost their
+       files, or they would lead already."""
     offline = offline_replicas(topic_id, partition, reports)
     candidates = [each for each in partition.replicas if is_active(image, each) and each not in offline]
 
@@ -241,7 +243,7 @@ def _known(image: MetadataImage, reports: ReplicaReports) -> Iterator[tuple[Topi
 def complete_records(
     image: MetadataImage, records: Sequence[MetadataRecord], config: Callable[[], BrokerConfig]
 ) -> Sequence[MetadataRecord]:
-    """Returns the records with the eligible replicas of each changed partition."""
+    """Returns `records`, extended so that they also update the eligible replicas (KIP-966) of affected partitions."""
     kinds = {type(record) for record in records}
     if not kinds & {PartitionChangeRecord, ConfigRecord, BrokerRegistrationRecord, BrokerChangeRecord}:
         return records
@@ -257,7 +259,8 @@ def complete_records(
             record = _completed(image, record, config())
         completed.append(record)
     if any(isinstance(record, ConfigRecord) and record.key == MIN_ISR for record in records):
-        # Clear the eligible replicas: with a lower min.insync.replicas, a leader may commit records without them.
+        # min.insync.replicas may be lower now, so leaders may commit records that the eligible replicas lack. Clear the
+        # eligible replicas of all partitions.
         completed += [replace(each, eligible_replicas=[]) for each in _with_eligible(image)]
     elif moved:
         # A broker is on another machine now. That can lower the effective min.insync.replicas, which is never above the
@@ -268,7 +271,9 @@ def complete_records(
 
 
 def _with_machines(image: MetadataImage, records: Sequence[MetadataRecord]) -> tuple[MetadataImage, set[int]]:
-    """Returns the image after the broker records in `records`, and the ids of the brokers whose machine they change."""
+    """Apply only the records about brokers to `image`.
+
+    Returns the new image, and the ids of the brokers that these records move to another machine (`broker.machine`)."""
     delta = MetadataDelta(image)
     delta.replay_all(each for each in records if isinstance(each, (BrokerRegistrationRecord, BrokerChangeRecord)))
     later = delta.complete(image.metadata_offset)
@@ -300,7 +305,7 @@ def _completed(image: MetadataImage, record: PartitionChangeRecord, config: Brok
 
 
 def _with_eligible(image: MetadataImage, brokers: Set[int] | None = None) -> Iterator[PartitionChangeRecord]:
-    """An empty change of each partition that has eligible replicas.
+    """Yields an empty change record, for the caller to fill in, for each partition that has eligible replicas.
 
     `brokers`: only partitions with a replica on one of these."""
     for topic in image.topics_by_id.values():

@@ -78,7 +78,10 @@ class SourceTopic(msgspec.Struct, frozen=True):
 
 
 class AddMirroredTopics(msgspec.Struct, tag="copy", frozen=True):
-    """Create a mirrored topic for each source topic. `existing`: topics that exist here become mirrored, too."""
+    """Create a mirrored topic for each source topic.
+
+    If a topic already exists in this cluster, it is refused, unless `existing` allows turning it into a mirrored
+    one."""
 
     mirror: str
     topics: list[SourceTopic]
@@ -111,7 +114,7 @@ class PartitionReport(msgspec.Struct, tag="report", frozen=True):
 
 
 class ResumeFailed(msgspec.Struct, tag="resume", frozen=True):
-    """Resume mirrored partitions that have failed: the source has their history again."""
+    """Resume failed mirrored partitions, after a comparison has shown that the source has their records again."""
 
     mirror: str
     topic_id: bytes
@@ -145,7 +148,7 @@ _PARTITION_CHANGES: Mapping[MirrorState, tuple[MirrorState, ...]] = {
 }
 
 
-# The states of topics in which single partitions can go on after a failure.
+# A failed partition can only be resumed while its topic is in one of these states.
 _RESUMABLE = (MirrorState.MIRRORING, MirrorState.PAUSED, MirrorState.FAILED)
 
 
@@ -180,9 +183,9 @@ async def _commit_in_parts(
 def decide_mirror_change(
     image: MetadataImage, config: BrokerConfig, change: Change, make_uuid: Callable[[], bytes]
 ) -> tuple[list[MetadataRecord], Refusals]:
-    """Returns the records for a change of a mirror, and what was refused.
+    """Returns the records for a change of a mirror, and the reason for each topic or partition that was refused.
 
-    Raises KafkaError, and then nothing changes."""
+    Raises KafkaError if the whole change is refused."""
     require_mirrors_level(image)
     match change:
         case SetMirror():
@@ -259,8 +262,8 @@ def _add_topics(
     records: list[MetadataRecord] = []
     refusals: Refusals = {}
     keys_of_request: dict[str, str] = {}
-    # A mirrored topic gets the id of its source topic, unless that id was used here before. Object storage or an absent
-    # broker may still have records of a deleted topic under its id.
+    # A mirrored topic gets the id of its source topic, unless that id was used in this cluster before. Object storage
+    # or an offline broker may still have records of a deleted topic with that id, which would reappear.
     used = {*image.topics_by_id, *(topic_id for topic_id, _ in image.remote_logs)}
     used |= image.mirrors[change.mirror].deleted_copies
     kept = _kept_for_ever(image.mirrors[change.mirror])
@@ -282,14 +285,14 @@ def _add_topics(
 
 
 def _kept_for_ever(mirror: Mirror) -> dict[str, str]:
-    """The unlimited retention with which new mirrored topics start.
+    """Returns the settings that give a new mirrored topic unlimited retention until the source's settings are copied.
 
-    Settings that the mirror excludes from copying are left out, so they have the defaults of this cluster."""
+    Settings in `topic.properties.exclude` are never copied. So they are left out, and get this cluster's defaults."""
     patterns = mirror.settings.get("topic.properties.exclude", "").split(",")
     try:
         excluded = [name_matcher(pattern.strip()) for pattern in patterns]
         return {name: text for name, text in KEPT_FOR_EVER.items() if not any(matches(name) for matches in excluded)}
-    except KafkaError:  # an invalid pattern: the mirror reports it, and copies no settings
+    except KafkaError:  # An invalid pattern. No settings are copied then, so keep the retention unlimited.
         return KEPT_FOR_EVER
 
 
@@ -333,9 +336,9 @@ def _mirror_into(
 ) -> list[MetadataRecord]:
     """Turn an existing topic into a mirrored one. Local records that the source lacks will be truncated.
 
-    Leader epochs show where the two logs diverge, but only if one topic began as a copy of the other. Otherwise,
-    replicas that were offline would keep some of their old records. So both topics must have the same id: a copy gets
-    the id of its source, and keeps it when it is promoted."""
+    The truncation finds where the two logs diverge by comparing leader epochs. That only works if one topic began as a
+    copy of the other. With unrelated topics, replicas that were offline would keep some of their old records. So both
+    topics must have the same id: a copy gets the id of its source, and keeps it when it is made writable."""
     mirrored = image.mirror_topics.get(existing.topic_id)
     if mirrored is not None and mirrored.mirror == change.mirror:
         return []
@@ -401,9 +404,9 @@ def _set_topic_state(image: MetadataImage, change: SetTopicState) -> tuple[list[
 
 
 def _with_state(topic: MirrorTopic, state: MirrorState, reason: str) -> list[MetadataRecord]:
-    """Returns records that give a topic and its partitions this state. Stopped partitions keep theirs.
+    """Returns records that give a topic and its partitions this state.
 
-    So do failed partitions, if the state is PAUSED or MIRRORING."""
+    Stopped partitions stay STOPPED. Failed partitions stay FAILED if the new state is PAUSED or MIRRORING."""
     records: list[MetadataRecord] = [
         MirrorTopicRecord(topic.topic_id, topic.mirror, topic.source_topic_id, state, reason)
     ]
@@ -418,9 +421,9 @@ def _with_state(topic: MirrorTopic, state: MirrorState, reason: str) -> list[Met
 
 
 def _resume_failed(image: MetadataImage, change: ResumeFailed) -> list[MetadataRecord]:
-    """Returns records that let failed partitions be mirrored again, or paused if their topic is.
+    """Returns records that resume failed partitions. They are mirrored again, or paused if their topic is paused.
 
-    Nothing is cut off: if the histories differ, the partitions fail."""
+    No log is truncated. If a partition's records differ from the source's, it fails again."""
     topic = image.mirror_topics.get(change.topic_id)
     if topic is None or topic.mirror != change.mirror or topic.state not in _RESUMABLE:
         return []
@@ -472,7 +475,8 @@ def _report(image: MetadataImage, report: PartitionReport) -> list[MetadataRecor
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"the state changed to {former.name} in the meantime")
     records.append(MirrorPartitionRecord(report.topic_id, report.partition, report.status))
     if state is MirrorState.STOPPING and known.end_offset < 0:
-        # The records that are written here from now on get a leader epoch that no record of the source has.
+        # The partition is about to become writable. Raise its leader epoch, so that records of local producers get an
+        # epoch that no record of the source has.
         above = max(partition.leader_epoch + 1, report.status.leader_epoch + EPOCH_STEP)
         records.append(LeaderEpochRecord(report.topic_id, report.partition, above))
     return [*records, *_completed(mirrored, len(topic.partitions), report.partition, state)]

@@ -1,14 +1,16 @@
 """Replicas of new partitions: placement on brokers, validation of manual assignments, and first metadata records.
 
 Brokers are ordered so that neighbours are in different racks and on different machines. The first replica, the
-preferred leader, moves by one broker with each partition, so that all brokers lead equally many. Each follower is in a
-rack that has no replica yet, on the broker that has this place in the fewest partitions of the topic. Of several, the
-next in the order is chosen. When every broker has led one more partition of the topic, the followers are shifted by
-one. So the partitions of one broker have their followers on all others, and a failure spreads its load. Fenced brokers
-and those that are shutting down get replicas only if there are too few others, and are never the preferred leader.
+preferred leader, moves by one broker with each partition, so that all brokers lead equally many.
 
-Several brokers may run on one machine (`broker.machine`). It gets a second replica of a partition only if every machine
-has one, because its brokers fail together.
+Each follower goes to a rack that has no replica of the partition yet. For position i of the replica list, the broker is
+chosen that is at position i in the fewest partitions of the topic. A tie goes to the next broker in the order. When
+every broker has led one more partition of the topic, the followers are shifted by one. So the partitions of one broker
+have their followers on all others, and a failure spreads its load. Fenced brokers and those that are shutting down get
+replicas only if there are too few others, and are never the preferred leader.
+
+Several brokers may run on one machine (`broker.machine`). A machine gets a second replica of a partition only if every
+machine has one, because its brokers fail together.
 """
 
 from __future__ import annotations
@@ -24,7 +26,8 @@ from millstream.broker.metadata import BrokerRegistration, MetadataImage, Partit
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 REPLICAS_MAX_BY_DEFAULT = 3
-# To save time, the replicas of a large topic repeat in a cycle. The cycle has at least this many partitions.
+# To save time, replica lists are computed only for the first partitions of a large topic, at least this many. The later
+# partitions repeat these lists.
 PERIOD_MIN = 240
 
 
@@ -79,8 +82,9 @@ def place_replicas(
 def _leader_and_candidates(active: list[int], partition: int, shift: int) -> list[int]:
     start = (shift + partition) % len(active)
     others = active[start + 1 :] + active[:start]
-    # Rotate the followers once per round, in which each broker leads one partition. Rounds are counted from the topic's
-    # first partition: a shorter first round would leave some brokers without follower replicas.
+    # In one round, each broker leads one partition. The order of the followers rotates once per round. Divide `shift`
+    # and `partition` separately, so that the first round is a full one. A shorter round would leave some brokers
+    # without follower replicas.
     rotation = (shift // len(active) + partition // len(active)) % max(len(others), 1)
     return [active[start], *others[rotation:], *others[:rotation]]
 

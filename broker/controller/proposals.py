@@ -29,7 +29,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 # Limit of the records in one entry of the metadata log, which must stay small enough to replicate.
 RECORDS_PER_ENTRY_MAX = 10_000
-# Requests may name thousands of topics or partitions. One step decides on this many, and writes them into one entry.
+# Requests may name thousands of topics or partitions. They are handled in parts of this many, and each part becomes one
+# entry of the metadata log.
 DECISION_SIZE_MAX = 100
 
 T = TypeVar("T")
@@ -66,14 +67,14 @@ class Proposals:
         return self._publisher.image if self._draft is None else self._draft
 
     def can_commit_without(self, lost: Set[int]) -> bool:
-        """Whether this node leads the metadata log, and the voters that answer are a majority."""
+        """Whether this node leads the metadata log, and a majority of the voters answers without the `lost` nodes."""
         status = self._quorum.status()
         answering = {node_id for node_id, peer in status.peers.items() if peer.is_active}
         voters = status.configuration.voters.keys()
         return 2 * len(voters & answering - lost) > len(voters)
 
     def submit(self, records: Sequence[MetadataRecord]) -> asyncio.Future[None]:
-        """Propose records. The returned future is shared: await it through `shared`.
+        """Propose records. Other callers may get the same future: use `await shared(future)`, which never cancels it.
 
         Without records, returns the future of the latest proposal, because a response must not report uncommitted
         state. Raises KafkaError if the records could not be appended to the log.
@@ -83,7 +84,8 @@ class Proposals:
         self._quorum.require_leader()
         if not records:
             return self._settled_future()
-        # Replay the records first: the log must not contain a record that does not fit the state.
+        # Apply the records to a draft image before proposing them, so that a record that cannot be applied never gets
+        # into the log.
         base = self.image
         records = self._complete(base, records)
         # Leave out fields that some node could not read at the cluster's metadata.version.

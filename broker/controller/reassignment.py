@@ -147,8 +147,8 @@ def _next_leader(
 ) -> int | None:
     """Returns the leader to put into the change record, or None if leader and leader epoch stay the same.
 
-    Removing a replica raises the leader epoch, as in Kafka. The replica may be added again with an empty log, and what
-    its broker fetched before must not count as replicated."""
+    If a replica is removed, the current leader is returned, which raises the leader epoch, as in Kafka. The replica may
+    be added again with an empty log, and the leader must then not rely on its fetch offset from before the removal."""
     if partition.leader not in isr:
         return choose_leader(replicas, _eligible(image, partition, isr))
     return None if set(partition.replicas) <= set(replicas) else partition.leader

@@ -29,7 +29,8 @@ class RemoteController(Protocol):
     async def create_topic(self, topic: NewTopic, client: Session | None) -> None:
         """Return when the topic is in this broker's image. It may exist already. Raises KafkaError.
 
-        The controller charges `client` for it (controller_mutation_rate). None if this broker itself needs the topic.
+        The controller counts the creation against the controller_mutation_rate quota of `client`. `client` is None if
+        this broker itself needs the topic.
         """
         ...
 

@@ -1,7 +1,8 @@
 """Rules for remote segments (KIP-405).
 
-Only the leader of a partition may copy and delete, and each request has its leader epoch. So a former leader that does
-not know its successor changes nothing. It removes an object only after the controller has agreed to the deletion.
+Only the leader of a partition may copy and delete, and each request has its leader epoch. So the requests of a former
+leader are refused. A leader removes an object from the object store only after the controller has agreed to the
+deletion.
 
 The controller channel may repeat a request, so a repeated request succeeds without records.
 """
@@ -138,7 +139,9 @@ def _move_start(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord
 
 
 def _trim(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
-    """Decide on TRIM: after an unclean election, the remote segments differ from the leader's log from an offset on."""
+    """Decide on TRIM: drop the remote records from `request.offset` on.
+
+    After an unclean election, these records differ from the new leader's log."""
     end = request.offset
     if end >= log.end_offset:
         return []

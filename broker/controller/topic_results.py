@@ -46,7 +46,9 @@ def refuse_all(names: Iterable[str], error: KafkaError) -> Iterator[TopicResult]
 
 
 def check_topic_count(topics: int) -> None:
-    """Raises KafkaError POLICY_VIOLATION if a request names more topics than it may have partitions."""
+    """Raises KafkaError POLICY_VIOLATION if a request names too many topics.
+
+    Each topic has at least one partition, so the limit for partitions is also the limit for topics."""
     if topics > PARTITIONS_PER_REQUEST_MAX:
         raise KafkaError(
             ErrorCode.POLICY_VIOLATION,

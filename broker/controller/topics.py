@@ -1,6 +1,6 @@
 """Rules for creating topics: validation, and the metadata records of new topics.
 
-Error codes are those of Kafka's ReplicationControlManager. If a topic has several errors, the same one is reported.
+Error codes are those of Kafka's ReplicationControlManager. Of several errors, a topic gets the one that Kafka reports.
 Pure: gets the image and a request; returns records, and one result per topic.
 """
 
@@ -59,7 +59,8 @@ def decide_create_topics(
 
     `topics` may be a part of a request, and has each name once.
 
-    `keys_of_request` has the collision keys of the former parts. This function adds those of this part.
+    `keys_of_request` finds names within one request that collide, such as `a.b` and `a_b`. It maps the `collision_key`
+    of each topic in the earlier parts to its name. This function adds the topics of this part.
     """
     records: list[MetadataRecord] = []
     results: list[TopicResult] = []

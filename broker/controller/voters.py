@@ -25,7 +25,8 @@ from millstream.raft import NO_DIRECTORY, Change, ChangeKind
 
 logger = logging.getLogger(__name__)
 
-# A learner that lacks at most this many entries has caught up: it receives them before its first vote matters.
+# A learner (a node that copies the metadata log, but does not vote) counts as caught up if it lacks at most this many
+# entries. It receives so few entries before its first vote matters.
 LAG_MAX = 100
 # How long a process is reported after it was refused for using the id of a running node. Such a process tries to join
 # again every few seconds, or less often if it cannot connect to some controllers.
@@ -70,7 +71,9 @@ class VoterManager:
         self._recording: asyncio.Future[None] | None = None
 
     def active_changed(self, is_active: bool) -> None:
-        """Write the addresses of all configured voters to the log. Joining nodes are configured with only some."""
+        """On becoming the active controller, write the addresses of all configured voters to the metadata log.
+
+        Nodes that join later need them, because their own configuration may list only some voters."""
         if not is_active:
             return
         self._record_own_directory()
@@ -233,9 +236,9 @@ class VoterManager:
             await self._change(Change(ChangeKind.REMOVE, node_id))
 
     async def _change(self, change: Change) -> None:
-        """Commit one change of the members, after all earlier ones: Raft refuses a second pending change.
+        """Commit one change of the quorum's members, after waiting for all earlier changes.
 
-        The nodes of a new cluster join at the same time."""
+        Raft refuses a change while another is pending, and the nodes of a new cluster all ask to join at once."""
         async with self._changing:
             if self._recording is not None:
                 await asyncio.wait([self._recording])

@@ -1,6 +1,7 @@
 """Runs replicated coordinators: their state is rebuilt from the records of an internal topic.
 
-A rule decides, its records are appended and replayed, and clients get their responses after the commit.
+Each request is handled by a rule: a function that reads the coordinator's state, and decides which records to write and
+what to reply. The records are appended and applied to the state. Clients get their responses after the commit.
 """
 
 from millstream.broker.coordination.decision import (

@@ -26,7 +26,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar
 
-# Names a timer within one partition's coordinator: its kind, then what it is for.
+# Identifies a timer within one partition's coordinator. The first element is the kind of timer. Further elements say
+# what it belongs to, such as a transactional id.
 TimerKey: TypeAlias = tuple[str, ...]
 # A request that waits for its response. Opaque to rules: they store it and pass it back to `Decision.reply`.
 Reply: TypeAlias = Any

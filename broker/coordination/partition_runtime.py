@@ -1,7 +1,8 @@
 """The coordinator of one internal partition, from the election of this node until it resigns or fails.
 
-It loads the partition, and then runs rules: decide, append, replay, reply. Everything runs on the event loop's thread.
-Decide, append and replay happen without an `await`, so a rule always sees the records of earlier rules.
+It loads the partition, and then runs rules. A rule is a function that handles a request or a timer: it reads the state,
+and fills a `Decision` with records and replies. The runtime appends these records, and replays them into the state. All
+this runs on the event loop's thread without an `await`, so a rule always sees the records of earlier rules.
 
 Clients only see committed state. A response waits for the commit of everything that was appended before it, even if
 its own rule appended nothing.
@@ -9,7 +10,7 @@ its own rule appended nothing.
     LOADING ──loaded──> ACTIVE ──append or commit lost, resigned──> CLOSED
        └──────────────────────log unreadable, resigned────────────────┘
 
-CLOSED is final. The owner creates a new runtime, which loads the records that are still in the log.
+CLOSED is final. `CoordinatorRuntime` creates a new instance, which loads the records that are still in the log.
 
 If too few replicas are in sync, the records stay in the log and are committed when the replicas are back. Waiting
 clients get an error, but the coordinator keeps its state.
@@ -43,7 +44,9 @@ S = TypeVar("S", bound="Shard[Any]")
 
 
 class Shard(Protocol[R]):
-    """The state of one internal partition, and its rules. It has no access to clock, event loop or log."""
+    """A coordinator's state for one partition of its internal topic, such as the groups stored in that partition.
+
+    It has no access to the clock, the event loop or the log."""
 
     def encode(self, record: R) -> tuple[bytes, bytes | None]: ...
     def decode(self, key: bytes, value: bytes | None) -> R | None:
@@ -120,14 +123,14 @@ class PartitionRuntime(Generic[S, R]):
         self._on_failure = on_failure
         self._timers = Timers(clock, loop, self._expired)
         self._loading: asyncio.Future[int] | None = None
-        # All requests without a response yet: kept by a rule, or waiting for a commit.
+        # All requests without a response yet. They wait for a commit, or for a later event such as a rebalance.
         self._unanswered: dict[asyncio.Future[Any], None] = {}
         # Replies that wait for a commit: end offset, deadline (monotonic ms), request, response.
         self._uncommitted: deque[tuple[int, int, asyncio.Future[Any], object]] = deque()
         self._appended_end = 0
         # The error of the last append. It is kept so that an error is logged once, not for every request.
         self._append_error = ErrorCode.NONE
-        # Rules that wait until the partition is loaded.
+        # The functions that were passed to `run_when_loaded` while the partition was loading.
         self._rules_after_load: list[Callable[[S, Decision[R]], None]] = []
 
     # --- loading -----------------------------------------------------------------------------------------------
@@ -267,7 +270,9 @@ class PartitionRuntime(Generic[S, R]):
             following = self._execute(decision)
 
     def _execute(self, decision: Decision[R]) -> Callable[[Decision[R]], None] | None:
-        """Carry out a decision: its records, timers and replies. Returns the rule to run next, if any."""
+        """Append the records of `decision`, set its timers, and send or queue its replies.
+
+        Returns the decision's follow-up callback (`then`, or `refused` if the append failed), or None."""
         following = self._write(decision) if decision.records else decision.then
         for key, delay_ms in decision.timers:
             if delay_ms is None:
@@ -279,7 +284,9 @@ class PartitionRuntime(Generic[S, R]):
         return following
 
     def _write(self, decision: Decision[R]) -> Callable[[Decision[R]], None] | None:
-        """Append and replay the records of a decision. Returns the rule to run next, if any."""
+        """Append the records of a decision to the log, and apply them to the state.
+
+        Returns the decision's follow-up callback (`then`, or `refused` if the append failed), or None."""
         try:
             producer = decision.producer or NO_TRANSACTION
             encoded = batches(
@@ -360,7 +367,8 @@ class PartitionRuntime(Generic[S, R]):
         if not uncommitted:
             self._timers.cancel(_COMMIT_TIMER)
         if is_delayed and end_offset == self._appended_end:
-            # Keep waiting for the commit, because later replies depend on these records, too.
+            # The waiting clients got an error, but the records stay in the log and in the state. Keep waiting for their
+            # commit, because replies to later requests depend on them.
             self._when_committed(end_offset, partial(self._committed, end_offset))
 
     def _time_out_uncommitted(self) -> None:

@@ -25,9 +25,10 @@ logger = logging.getLogger(__name__)
 LOAD_BYTES_MAX = 1024 * 1024
 # How many checksums of batches one step verifies.
 VERIFIED_AT_ONCE = 100
-# Coordinators write batches below the topic's max.message.bytes, which is far below this limit.
+# The largest decompressed size of a batch that loading accepts. Coordinators write batches below the topic's
+# max.message.bytes, which is far below this limit.
 DECOMPRESSED_BYTES_MAX = 128 * 1024 * 1024
-# Size of the batches of a decision that may be split. Far below max.message.bytes.
+# Records that need not be written atomically are split into batches of about this size, far below max.message.bytes.
 SPLIT_BATCH_BYTES = 256 * 1024
 # Larger batches are compressed, because a single record may be close to max.message.bytes.
 COMPRESSED_FROM_BYTES = 512 * 1024
@@ -121,7 +122,9 @@ def batches(
     producer: TransactionalProducer | None,
     may_be_split: bool,
 ) -> Iterator[tuple[bytes, list[R]]]:
-    """Encode the records of a decision. Yields each batch with its records; one batch unless it may be split."""
+    """Encode `records` as record batches, and yield each batch together with the records in it.
+
+    Without `may_be_split`, all records go into one batch, so that they are written atomically."""
     group: list[R] = []
     encoded: list[Record] = []
     size_bytes = 0

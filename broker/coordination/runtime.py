@@ -137,8 +137,10 @@ class CoordinatorRuntime(Generic[S, R]):
         rule: Callable[[D, S, Decision[R], Reply], None],
         obtain: Callable[[D, Any], Awaitable[D]],
     ) -> Any:
-        """Like `ask`, for a rule that may reply with `DataNeeded`. `obtain(data, reply)` then returns the data for the
-        next attempt, which sees the newest state."""
+        """Like `ask`, for a rule that may need data which it cannot get itself, such as data from another node.
+
+        If the rule replies with `DataNeeded`, `obtain(data, reply)` gets the new data. The rule then runs again, with
+        that data and the current state."""
         for _ in range(ATTEMPTS_MAX):
             response = await self.ask(index, partial(rule, data))
             if not isinstance(response, DataNeeded):
@@ -167,7 +169,7 @@ class CoordinatorRuntime(Generic[S, R]):
     def committed_shard(self, index: int) -> S | None:
         """The state of a partition, or None unless it is loaded and all its records are committed.
 
-        Read it before the next `await`."""
+        Read it before the next `await`. Afterwards, other requests may have added uncommitted changes to it."""
         runtime = self._runtimes.get(index)
         return runtime.shard if runtime is not None and runtime.is_committed else None
 
@@ -227,8 +229,8 @@ class Coordinator(Protocol):
     def on_topics_deleted(self, topics: Mapping[str, bytes]) -> None:
         """Forget what belongs to deleted topics. `topics` maps their names to their ids.
 
-        Called on every node, and before `on_elected` for the same metadata change. A coordinator that is loaded later
-        may have records about a new topic with the same name."""
+        Called on every node, and before `on_elected` for the same metadata change. A coordinator that is still loading
+        may find records about a new topic with the same name. Use the ids to tell them apart."""
         ...
 
     def close(self) -> None:

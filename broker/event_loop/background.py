@@ -17,7 +17,7 @@ logger = logging.getLogger(__name__)
 # The thread switch interval during `ShortPauses`: how long a thread may keep the GIL while the event loop waits for it.
 # Python's default is 5 ms.
 SWITCH_INTERVAL_S = 0.0001
-# The garbage collector's threshold during `ShortPauses`: it runs after this many new objects.
+# While `ShortPauses` is active, the garbage collector runs only after this many new objects, which is rarely.
 COLLECTION_THRESHOLD = 1_000_000
 
 # How often a pause is doubled at most. Without a limit, the float would overflow at some time.
@@ -81,7 +81,7 @@ class Drainer:
 async def _repeat(period_s: float | Callable[[], float], name: str, run: Callable[[], Awaitable[None]]) -> None:
     while True:
         wait_s = period_s() if callable(period_s) else period_s
-        await asyncio.sleep(wait_s)  # the period of the task; nothing depends on when it ends
+        await asyncio.sleep(wait_s)  # the pause between two runs, which need not be exact
         try:
             await run()
         except Exception:  # log it, and try again in the next run
@@ -110,7 +110,8 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
 def shared(future: asyncio.Future[T]) -> asyncio.Future[T]:
     """Await this instead of a future that others await, too. If the caller is cancelled, `future` goes on.
 
-    Like `asyncio.shield`. Since Python 3.14, that logs an error if `future` fails after the caller was cancelled."""
+    `asyncio.shield` is not used, because since Python 3.14 it logs an error if `future` fails after the caller was
+    cancelled."""
     if future.done():
         return future
     outer: asyncio.Future[T] = future.get_loop().create_future()
@@ -131,8 +132,10 @@ def shared(future: asyncio.Future[T]) -> asyncio.Future[T]:
 class ShortPauses:
     """A context manager that keeps a computing thread from pausing the other threads for long.
 
-    While it is active, Python switches threads more often, and rarely collects garbage. A collection stops all threads.
-    It would run several times for each large result, and find nothing. Use it only on the event loop's thread."""
+    While it is active, Python switches threads more often, and rarely collects garbage. A collection stops all threads,
+    and building a large result would trigger several collections that free nothing.
+
+    Use it only on the event loop's thread."""
 
     def __init__(self) -> None:
         self._active = 0
@@ -147,7 +150,7 @@ class ShortPauses:
         self.end()
 
     def begin(self) -> None:
-        """Begin short pauses for work that has no `with` block. Each call needs an `end`."""
+        """Like entering the `with` block: switch threads more often, and rarely collect garbage, until `end`."""
         self.thread_started()
         if not self._active:
             self._usual_thresholds = gc.get_threshold()
@@ -161,9 +164,9 @@ class ShortPauses:
         self.thread_ended()
 
     def thread_started(self) -> None:
-        """Switch threads more often, for a thread that computes for hours.
+        """Switch threads more often, until a matching call of `thread_ended`.
 
-        Garbage is collected as usual. Each call needs a `thread_ended`."""
+        Unlike `begin`, this does not delay garbage collection, so it suits a thread that computes for hours."""
         if not self._threads:
             self._usual_interval_s = sys.getswitchinterval()
             sys.setswitchinterval(SWITCH_INTERVAL_S)

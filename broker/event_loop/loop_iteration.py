@@ -38,9 +38,10 @@ class EndOfIteration:
         self._waiting.append(callback)
 
     def run(self, work: Callable[[A], None], argument: A) -> None:
-        """Run `work`, and then immediately the callbacks that it adds.
+        """Run `work`, and then immediately the callbacks that it has passed to `add`.
 
-        Use it for callbacks from other threads. They wake the loop, whose iteration usually has nothing else to do."""
+        Use it for work that another thread hands to the event loop. The loop usually has nothing else to do in that
+        iteration, so there is no reason to wait for its end."""
         self._has_begun = True
         try:
             work(argument)
@@ -56,5 +57,5 @@ class EndOfIteration:
                     waiting.popleft()()
         finally:
             self._has_begun = False
-            if waiting:  # callbacks for the next iteration, or a callback raised
+            if waiting:  # left over because they were added in the last step, or because a callback raised
                 self._loop.call_soon(self._end)

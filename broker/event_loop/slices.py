@@ -63,7 +63,7 @@ def finish(steps: Steps[T]) -> T:
 
 
 def single_step(work: Callable[[], T]) -> Steps[T]:
-    """Call a function as a step, for short work that many clients can cause at once."""
+    """Wrap a short function as `Steps` with one step, so that it can be queued when many clients call it at once."""
     yield from ()
     return work()
 
@@ -85,13 +85,14 @@ class Slices:
         self._slice_ms = slice_ms
         self._loop = loop
         self._now_ms = now_ms
-        # Set while the running code is charged to a client's request quota. Work that starts meanwhile keeps this
-        # value, so that its later slices are charged, too.
+        # While a request of a client with a request quota is handled: the function that charges time to that quota.
+        # Work that starts meanwhile remembers the function, so that its later slices are charged, too.
         self.measure: Measure | None = None
         self._new: deque[_Work] = deque()
         self._begun: deque[_Work] = deque()
         self._will_continue = False
-        # The end of this iteration's slice for work that starts without queueing. None until such work starts.
+        # In each event-loop iteration, new work runs at once until this time, and is queued afterwards. None until the
+        # first work of the iteration starts.
         self._ends_at_ms: int | None = None
 
     async def run(self, steps: Steps[T]) -> T:
@@ -103,7 +104,9 @@ class Slices:
         return work() if self.has_time() else await self.start(single_step(work))
 
     def start(self, steps: Steps[T]) -> asyncio.Future[T]:
-        """Like `run`, for callers that cannot await. Short work is finished when this returns, unless others wait."""
+        """Like `run`, for callers that cannot await.
+
+        The work begins within this call, unless other work is queued or this iteration's time is used up."""
         work = _Work(steps, self._loop.create_future(), self.measure)
         if self._new or self._begun or not self.has_time():
             self._new.append(work)

@@ -1,7 +1,7 @@
 """Counts the records and bytes that were appended to each topic, separately as a leader and as a follower.
 
-The partitions know their end offset and size anyway, so appending costs nothing more. This class only notes both when a
-partition changes its role.
+Appends are not counted one by one, so they cost nothing more. Instead, a partition's end offset and written bytes are
+noted when it becomes leader or follower, and later subtracted from the current values.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from millstream.broker.partition import Partition, PartitionTable
 
 @dataclass(slots=True)
 class _Role:
-    """The state of a partition when it became leader or follower."""
+    """A partition's counters at the moment when this node became its leader or follower. Appends count from there."""
 
     is_leader: bool
     end_offset: int
@@ -25,7 +25,7 @@ class _Role:
 
 @dataclass(slots=True)
 class Appended:
-    """Totals of a node. `records` and `bytes` are by topic, for the partitions that it led."""
+    """How much a node has appended. `records` and `bytes` are by topic, and count only its appends as a leader."""
 
     records: Counter[str] = field(default_factory=Counter)
     bytes: Counter[str] = field(default_factory=Counter)
@@ -35,7 +35,7 @@ class Appended:
         """Add what was appended to a partition since it took its role."""
         size = partition.written_bytes - role.written_bytes
         if role.is_leader:
-            # A failed write can take back records that were counted before.
+            # A failed write can move the end offset back, so the difference may be negative.
             self.records[partition.topic] += max(0, partition.log.journalled_end_offset - role.end_offset)
             self.bytes[partition.topic] += size
         else:

@@ -29,7 +29,8 @@ class GroupOffsets:
     members: int
     committed: dict[TopicPartition, int]
     is_shared: bool = False
-    # Only for share groups, which finish records in any order: how many are left. `committed` is the first of them.
+    # Only for share groups, which finish records in any order: the number of unfinished records of each partition. For
+    # these groups, `committed` has the offset of the first unfinished record.
     unfinished: Mapping[TopicPartition, int] = field(default_factory=dict)
     # The topics that its members read.
     subscribed: Set[str] = frozenset()
@@ -44,11 +45,11 @@ class GroupOffsets:
                 yield key, offset
 
     def lags(self, ends: Mapping[TopicPartition, int]) -> Iterator[tuple[TopicPartition, int]]:
-        """The number of records behind each position, where the end is known."""
+        """Yields each partition with its lag in records. Skips partitions whose end offset is not in `ends`."""
         for key, offset in self.positions():
             end = ends.get(key)
             if end is not None:
-                # The log may have been truncated in the meantime.
+                # After a truncation, the log may end below the group's offset. The lag is then 0.
                 yield key, self.unfinished.get(key, max(0, end - offset))
 
 
@@ -95,7 +96,9 @@ def with_uncommitted(groups: Sequence[GroupOffsets], image: MetadataImage) -> St
 def with_starts(
     groups: Sequence[GroupOffsets], starts: Mapping[TopicPartition, int], image: MetadataImage
 ) -> Steps[list[GroupOffsets]]:
-    """Lets the lag of partitions without a committed offset count from `starts`, the offsets of their first records."""
+    """Returns the groups with the log start offsets, `starts`, as the values of `uncommitted`.
+
+    In a partition without a committed offset, the lag then counts from the first record."""
     found = []
     for group in groups:
         if not group.uncommitted or (group.is_shared and not _begins_at_first_record(group.group_id, image)):

@@ -93,7 +93,7 @@ def share_group_families(
 ) -> Iterator[str]:
     """The metrics of share groups, under the names of Kafka's ShareGroupMetrics where Kafka has them.
 
-    Kafka counts a write of dead letters as failed only if a leader has refused it."""
+    Every failed write to a dead-letter topic is counted here. Kafka counts only those that a leader has refused."""
     metrics, counts = "kafka_server_sharegroupmetrics_deadletterqueue", share_partitions.dead_letter_counts
     for name, description, count in (
         ("recordcount_count", "Dead letters that this node has written.", counts.records),
@@ -132,7 +132,7 @@ def share_group_families(
 def _of_partitions(groups: Sequence[GroupLag]) -> Iterator[str]:
     """The metrics of each group in each partition.
 
-    They are the only ones whose number grows with groups and partitions at the same time."""
+    Their number grows with groups times partitions, so each metric is cut off after PARTITIONS_MAX samples."""
     count = sum(len(group.offsets.committed) + len(group.offsets.uncommitted) for group in groups)
     yield from single(
         "millstream_group_partitions_left_out",
@@ -187,7 +187,7 @@ class LagReader:
         self._unread_times = UnreadTimes(services, connect, slices)
 
     async def complete(self, groups: Sequence[GroupOffsets]) -> tuple[list[GroupOffsets], dict[TopicPartition, int]]:
-        """The same groups with their partitions that have no committed offset, and the ends of all their partitions.
+        """Returns the groups with `uncommitted` filled in, and the end offsets of all partitions that they read.
 
         Call it after the committed offsets were read, so that no lag is negative."""
         services, image = self._services, self._services.metadata.image

@@ -23,7 +23,7 @@ from millstream.protocol.encoding import SlicedEncoder
 from millstream.protocol.messages.fetch import FetchResponse
 
 FAST_REQUESTS_PER_SAMPLE = 32
-# Part of the client id of a follower, such as broker-2-fetcher-0. It is Kafka's.
+# Identifies a follower by its client id, which has the same form as in Kafka: broker-2-fetcher-0.
 FETCHER = "-fetcher-"
 
 
@@ -35,7 +35,7 @@ class ApiCounts:
     def __init__(self, name: str, version_max: int) -> None:
         self.name = name
         self.of_version = [0] * (version_max + 1)
-        # By error code. For Fetch, the errors of partitions.
+        # How often each error code was returned. For Fetch, the error code of each partition is counted.
         self.errors: Counter[int] = Counter()
         self.times = Timings()
         # Adds the requests that the fast path has not counted yet to `of_version`. Call it before reading that list.
@@ -45,14 +45,14 @@ class ApiCounts:
 class NodeMeter:
     def __init__(self) -> None:
         self.counts: list[ApiCounts] = []
-        # Sent to consumers, by topic name or topic id.
+        # Bytes sent to consumers, by topic name or topic id.
         self.fetched_bytes: Counter[str | bytes] = Counter()
         self.bytes_to_followers = 0
         self.commits = Timings()
         self.commit_count = 0
 
     def measured_commit(self, commit: Callable[[], int]) -> Callable[[], int]:
-        """`Journal.commit` with its duration. Runs on the committer's thread."""
+        """Wrap `Journal.commit` so that commits are counted and timed. The wrapper runs on the committer's thread."""
         last = -1
 
         def measured() -> int:
@@ -191,9 +191,9 @@ class MeasuredFetch(MeasuredResponse):
 def _sampled(begin: BeginFast, counts: ApiCounts) -> BeginFast:
     """Wrap `begin`, the fast path of an API, so that it counts all requests and measures the time of some.
 
-    Hot path: the wrapper is called for almost every produce request. It therefore only decrements `until_sample`, and
-    adds the requests to `counts` later."""
-    # `period - until_sample` requests are not in `of_version` yet.
+    Hot path: the wrapper is called for almost every produce request. Usually it only decrements `until_sample`, the
+    number of requests until the next timed one. The requests are added to `counts` at that timed request."""
+    # `until_sample` counts down from `period`. Their difference is the number of requests not yet added to `counts`.
     period = until_sample = 1
     last_version = 0
 

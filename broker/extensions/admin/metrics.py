@@ -220,7 +220,9 @@ def _by_topic(counts: Counter[str]) -> Iterator[Sample]:
 
 
 def _by_name(counts: Counter[str | bytes], image: MetadataImage) -> Counter[str]:
-    """The counts by topic name. Those of deleted topics move to the topic "", as in `merge_deleted`."""
+    """Returns the counts by topic name, for `counts` whose keys are topic names or topic ids.
+
+    The counts of deleted topics move to the key "", also in `counts`, which frees their memory and keeps the sum."""
     by_name: Counter[str] = Counter()
     for key in tuple(counts):
         topic = image.topics_by_id.get(key) if isinstance(key, bytes) else image.topics_by_name.get(key)

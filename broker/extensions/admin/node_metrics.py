@@ -122,7 +122,7 @@ def _software(sources: MetricsSources) -> Iterator[str]:
 
 
 def health_families(findings: Sequence[Finding], certificates: Iterable[UsedCertificate]) -> Iterator[str]:
-    """What is wrong with this node, and from the active controller, with the cluster."""
+    """Metrics of this node's problems and certificates. The active controller also reports the cluster's problems."""
     yield from family(
         "millstream_problems",
         "What needs attention, and what to do. The value is the number of partitions, or 1.",
@@ -133,7 +133,8 @@ def health_families(findings: Sequence[Finding], certificates: Iterable[UsedCert
         "1 if this node acknowledges no writes, because its disk failed or is full.",
         int(any(finding.kind in REFUSES_WRITES for finding in findings)),
     )
-    # An authority and its successor may have the same name.
+    # A certificate authority and its successor may have the same subject, and so the same labels. Report the earlier
+    # expiry.
     expires_ms: dict[str, int] = {}
     for each in certificates:
         name = labels(subject=each.subject, location=each.location)
@@ -156,7 +157,7 @@ def _labels(finding: Finding) -> str:
 
 
 def process_families(data_directory: str) -> Iterator[str]:
-    """The process and its disk, under the names that all Prometheus clients use."""
+    """Metrics of this process, under the standard names of Prometheus client libraries, and of its data disk."""
     yield from single("process_cpu_seconds_total", "CPU time of this process in seconds.", time.process_time())
     yield from single(
         "process_max_fds", "Files that this process may open.", resource.getrlimit(resource.RLIMIT_NOFILE)[0]

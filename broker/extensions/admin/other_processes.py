@@ -1,7 +1,7 @@
 """Asks the other processes of `serve --processes N`, so that one admin port speaks for all of them.
 
-Each process has an admin port of its own on 127.0.0.1. Their metrics are on one page, with the label `process`. All of
-them report the state of the disk that they share, and the page has only what process 0 says.
+Each process has an admin port of its own on 127.0.0.1. Their metrics are on one page, with the label `process`. The
+processes share one disk, so the page has the metrics of that disk only from process 0.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class OtherProcesses:
         return ""
 
     async def add_metrics(self, own: AsyncIterator[bytes], query: str) -> AsyncIterator[bytes]:
-        """The page `own`, with the metrics of the others."""
+        """Merge `own`, this process's /metrics page, with the pages of the other processes. Yields it in parts."""
         ports = dict(self._admin_ports)
         asking = [asyncio.ensure_future(_get(port, f"/metrics?{query}")) for port in ports.values()]
         try:
@@ -50,7 +50,7 @@ class OtherProcesses:
             for index, answer in zip(ports, asking, strict=True):
                 is_ok, content = await answer
                 if is_ok:
-                    # A process that ends meanwhile leaves an incomplete line.
+                    # Drop an incomplete last line, which is left if the process ended while it sent its page.
                     pages[index] = content[: content.rfind(b"\n") + 1]
         finally:
             for answer in asking:

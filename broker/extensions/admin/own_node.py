@@ -1,6 +1,6 @@
-"""Requests of the console and the metrics to their own node, which need no connection.
+"""Lets the console and the metrics send Kafka requests to their own node, without a network connection.
 
-So they also work if the node has no login for its own listener, which a cluster of one node does not need."""
+A connection might need a login, and a cluster of one node may have no credentials for its own listener."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ R = TypeVar("R", bound=Response)
 
 
 def connect_to_any(services: Services) -> Connect:
-    """As `Services.connect`, but also for this node."""
+    """Returns a function that connects to any broker by node id. Unlike `Services.connect`, it can reach this node."""
     return partial(_connect, services)
 
 
@@ -60,7 +60,7 @@ class OwnNode(PeerConnection):
         except TimeoutError:
             raise PeerUnreachable(f"no response within {timeout_ms:.0f} ms") from None
         if not isinstance(response, response_type):
-            raise PeerUnreachable(str(response))  # a CloseConnection
+            raise PeerUnreachable(str(response))  # The handler returned a CloseConnection instead of a response.
         if isinstance(response, FetchResponse):
             _load_records(response)
         return response
@@ -83,7 +83,7 @@ class OwnNode(PeerConnection):
 
 
 def _load_records(response: FetchResponse) -> None:
-    """Read the records that a connection would send from their file."""
+    """Replace references to segment files in `response` with the bytes. A socket would send them from the file."""
     for topic in response.responses:
         for partition in topic.partitions:
             records = partition.records
