@@ -42,8 +42,8 @@ CONVERTED_BYTES_MAX = 64 * 1024
 # Minimum size for sending records from the segment file with `sendfile`. For less, copying them through memory is
 # cheaper.
 STORED_BYTES_MIN = 512 * 1024
-# Once a response has `LONG_RESPONSE_BYTES`, `sendfile` is used from the smaller size below on, so that a long response
-# holds few records in memory.
+# Once a response has reached `LONG_RESPONSE_BYTES`, the minimum size for `sendfile` drops to
+# `LONG_RESPONSE_STORED_BYTES_MIN`. A long response then holds few records in memory.
 LONG_RESPONSE_BYTES = 1024 * 1024
 LONG_RESPONSE_STORED_BYTES_MIN = 64 * 1024
 assert STORED_BYTES_MIN >= LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder copies shorter records"
@@ -73,7 +73,7 @@ class FetchLimits:
 
 
 class Collector:
-    """One fetch request. `read` reads all its partitions once, in steps."""
+    """Collects the records for one fetch request. Each call of `read` reads all requested partitions once."""
 
     def __init__(
         self,
@@ -108,7 +108,8 @@ class Collector:
             if data.records and limits.version < RECORD_BATCH_MIN_VERSION:
                 yield from self._convert(data, target.request.fetch_offset)
             if not may_exceed and data.records:
-                # A partial message tells an old consumer to increase its fetch size. An empty response would not.
+                # Before v3, cut the records at the size limit, even within a message. A partial message shows the
+                # consumer that its fetch size is too small. An empty response would not.
                 data.records = data.records[: max(0, min(remaining, target.request.partition_max_bytes))]
             size = len(data.records) if data.records else 0
             total += size
@@ -255,9 +256,11 @@ class FetchWait(Deferred):
         loop: asyncio.AbstractEventLoop,
         slices: Slices | None = None,
     ) -> None:
-        """`partitions` maps each partition to its `committed_bytes` at the first read.
+        """Start to wait for more records.
 
-        `answer` reads again and builds the response. It runs in slices if `slices` is given."""
+        `partitions` maps each partition to its `committed_bytes` when the fetch first read it. `answer` reads the
+        partitions again and builds the response. With `slices`, it pauses now and then so that other requests are
+        served."""
         super().__init__()
         self._answer = answer
         self._slices = slices
@@ -323,8 +326,8 @@ class FetchWait(Deferred):
 
 # Selects the replica that a consumer should read from: an in-sync replica in the consumer's rack (KIP-392).
 #
-# This needs `replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector`, as in Kafka. Otherwise
-# all consumers read from the leader.
+# As in Kafka, replicas are selected by rack only if `replica.selector.class` has the value below. Otherwise all
+# consumers read from the leader.
 
 RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
 

@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 # The most bytes from object storage in one response. Unlike records in segment files, they stay in memory until the
 # client has read the response.
 REMOTE_BYTES_MAX = 4 * 1024 * 1024
-# How many partitions one fetch reads from object storage. The next fetch begins with the others.
+# The most partitions that one fetch reads from object storage. Further partitions get their records in a later fetch.
 REMOTE_READS_MAX = 50
 
 

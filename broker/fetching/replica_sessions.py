@@ -6,8 +6,9 @@ each partition notifies its sessions when its log grows, and the response is bui
 A fetch request is also an acknowledgement: everything below the fetch offset is durable on the follower. After a
 response about a partition, the session does not return it again until the follower has requested it again.
 
-Partitions take turns in the order in which they got records. While responses are full, every second one begins with
-the partitions for which the follower is in sync. Producers wait for those, and must not wait for a whole backlog.
+Partitions are served in the order in which they got records. While responses are full, every second response begins
+with the partitions for which the follower is in sync. Producers wait until those partitions are replicated, and must
+not be delayed by other partitions that are catching up.
 """
 
 from __future__ import annotations
@@ -31,15 +32,15 @@ from millstream.protocol.messages.fetch import (
     PartitionData,
 )
 
-# KIP-1166: how long a follower's waiting fetch is held back after the high watermark moved, in case records arrive that
-# can go into the same response. A follower needs the high watermark soon, to serve consumers or to be elected. But one
-# response for each commit would double the number of fetches under light load.
+# KIP-1166: a follower's waiting fetch is answered this long after the high watermark moved. The follower needs the high
+# watermark soon, to serve consumers or to be elected. The delay lets new records go into the same response. Without it,
+# each commit would need a response of its own, which doubles the number of fetches under light load.
 HIGH_WATERMARK_DELAY_S = 0.02
 UNKNOWN_HIGH_WATERMARK = 2**63 - 1
 # A session counts as in use for this long after a response. A healthy follower fetches again immediately.
 REQUESTS_APART_S_MAX = 2.0
-# A follower's waiting fetch is answered up to this many event-loop iterations later while producers keep appending, so
-# that one response carries more records.
+# While producers keep appending, the response to a follower's waiting fetch is delayed, so that it carries more
+# records. This is the longest delay, in event-loop iterations.
 ITERATIONS_GATHERED_MAX = 3
 
 FindPartition = Callable[[bytes, int], Partition]
@@ -88,7 +89,9 @@ class ReplicaTarget:
         self.session.has_records(self)
 
     def requested(self, request: FetchPartition, follower: Follower) -> None:
-        """Record that the follower has requested this partition, with a new fetch offset."""
+        """Store the follower's new request for this partition.
+
+        A valid fetch offset acknowledges all records below it."""
         self.request = request
         self.awaits_request = self.has_stale_role = False
         if request.high_watermark != UNKNOWN_HIGH_WATERMARK:
@@ -163,14 +166,15 @@ class ReplicaSession:
         self._with_moved_offsets: dict[ReplicaTarget, None] = {}
         self._refused: list[tuple[bytes, PartitionData]] = []
         self._max_bytes = 0
-        # Whether the next response begins with the partitions for which the follower is in sync.
+        # Whether the next response begins with the partitions for which the follower is in sync. This alternates while
+        # responses are full, so that partitions which are catching up do not delay producers.
         self._in_sync_first = False
         self._waiting: ReplicaFetchWait | None = None
         self._answered_s = loop.time()
 
     @property
     def is_in_use(self) -> bool:
-        """Whether a request of the follower waits here, or was answered a moment ago."""
+        """Whether a fetch of this session is waiting for records, or was answered a moment ago."""
         return self._waiting is not None or self._loop.time() - self._answered_s <= REQUESTS_APART_S_MAX
 
     def fetch(self, request: FetchRequest, find: FindPartition) -> FetchResponse | Deferred:
@@ -279,8 +283,9 @@ class ReplicaSession:
                     sent(self._throttle, target.partition, len(data.records))
                 _add(response, topics, target.key[0], data)
             if target.has_unsent_records and not must_wait and not is_first:
-                # The next batch exceeds the rest of the response, or the limit per partition. Only the first batch of a
-                # response may do that, so the partition keeps its place in the queue for the next response.
+                # The partition's next batch exceeds the space left in the response, or the limit per partition. Only
+                # the first batch of a response may exceed these limits. So keep the partition in the queue for the next
+                # response.
                 self._with_records[target] = None
                 return True
             self._unqueue(target)
@@ -316,8 +321,8 @@ def _add(
 class ReplicaFetchWait(Deferred):
     """A fetch of a follower that waits for records.
 
-    It ends after the event-loop iteration in which a log grew. If the following iterations append too, it waits for a
-    few of them. It also ends at its deadline.
+    The fetch is answered after the event-loop iteration in which a log grew, or at its deadline. If producers keep
+    appending, the response is delayed by up to `ITERATIONS_GATHERED_MAX` more iterations.
     """
 
     __slots__ = ("_ends_early", "_ends_soon", "_loop", "_session", "_timer")
@@ -331,7 +336,7 @@ class ReplicaFetchWait(Deferred):
         self._ends_soon = False
 
     def end_soon(self) -> None:
-        """End after this event-loop iteration, because other partitions may grow in it too."""
+        """Answer the fetch after this event-loop iteration, to include records that other partitions get until then."""
         if not self._ends_soon:
             self._ends_soon = True
             self._timer.cancel()
@@ -355,7 +360,7 @@ class ReplicaFetchWait(Deferred):
             self.resolve(self._session.answer_waiting())
 
     def next_request_arrived(self) -> None:
-        """End the wait, because the fetcher has sent a request for newly followed partitions that must not wait."""
+        """Stop waiting, so that the follower's next request is not delayed. That request adds partitions to fetch."""
         self.end_soon()
 
     def node_is_stopping(self) -> None:
@@ -367,7 +372,10 @@ class ReplicaFetchWait(Deferred):
 
 
 class ReplicaSessions:
-    """The sessions of all followers. Each fetcher has one; a new session replaces its previous one."""
+    """The fetch sessions of all followers.
+
+    Each fetcher, identified by the follower's node id and a client id, has one session. A new session replaces the
+    fetcher's previous session."""
 
     def __init__(
         self, *, choose_id: Callable[[], int], loop: asyncio.AbstractEventLoop, throttle: Throttle | None = None

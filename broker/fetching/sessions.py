@@ -22,8 +22,8 @@ INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 EPOCH_MAX = 2**31 - 1
 EVICTABLE_AFTER_MS = 120_000
-# Limit of the partitions in all sessions together; a partition takes some 300 bytes. Clients can also name partitions
-# that do not exist.
+# The most partitions in all sessions together, which bounds their memory. The size of the cluster is no bound, because
+# clients can also name partitions that do not exist.
 PARTITIONS_MAX = 1_000_000
 # Sessions with up to this many partitions are exempt from PARTITIONS_MAX.
 PARTITIONS_FREE = 1000
@@ -100,7 +100,8 @@ class FetchSession:
 class FetchSessions:
     """All fetch sessions of clients. `choose_id` returns random positive int32s.
 
-    A session belongs to one user. Otherwise, others could guess its id, and learn which topics it reads."""
+    Only the user who created a session may use it. Otherwise, another user could guess the session id, and learn which
+    topics the session reads."""
 
     def __init__(self, slots: int, *, choose_id: Callable[[], int]) -> None:
         self._slots = slots
@@ -153,7 +154,8 @@ class FetchSessions:
     def throttled(self, session: FetchSession | None) -> int:
         """Returns the session id for a throttled response, which has no partitions.
 
-        A new session is dropped, as in Kafka."""
+        If the throttled request has just created the session, the session is removed and NO_SESSION is returned, as in
+        Kafka. The client's next fetch is then a full fetch again."""
         if session is None:
             return NO_SESSION
         if session.epoch == 1:

@@ -3,7 +3,7 @@
     coordinator.py      the public interface
     administration.py   the requests of administrators
     offsets.py          the requests for committed offsets, which are in offset_store.py
-    runtime.py          runs a rule on the partition of `__consumer_offsets` that stores a group
+    runtime.py          runs the code of a request on the `__consumer_offsets` partition that stores its group
     shard.py            the groups and offsets of one such partition
     group.py            what offsets and administration need from a group, whatever its protocol is
     records.py          the format of the records

@@ -95,8 +95,8 @@ class GroupAdministration:
     ) -> list[D]:
         """Describe groups of one protocol, without blocking the event loop for long.
 
-        The groups are copied a few at a time, and `describe` runs on each copy. `description` is the response class: it
-        builds the entry of a group that has an error."""
+        `describe` runs on a copy of each group, because it pauses for other requests, which may change the group.
+        `description` is the class of a group's entry in the response. It is used for groups that have an error."""
         described: list[D] = []
         if "" in group_ids:
             message = "the group id is empty"
@@ -147,7 +147,9 @@ class GroupAdministration:
         return DeletableGroupResult(group_id=group_id)
 
     async def _by_partition(self, group_ids: Sequence[str]) -> AsyncIterator[tuple[int, list[str]]]:
-        """Yields a partition and up to `GROUPS_AT_ONCE` of its groups. The event loop serves others in between."""
+        """Split the group ids by `__consumer_offsets` partition. Yields (partition index, group ids).
+
+        Each item has at most `GROUPS_AT_ONCE` ids. Other requests are served between two items of a partition."""
         by_partition = await self._runtime.slices.run(self._sort(group_ids))
         for index, of_partition in by_partition.items():
             for start in range(0, len(of_partition), GROUPS_AT_ONCE):

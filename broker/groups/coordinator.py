@@ -1,7 +1,7 @@
 """Public interface of the group coordinator.
 
-`classic`, `consumer`, `share` and `streams` have the requests of members with that protocol, `offsets` those for
-committed offsets, and `administration` those of administrators.
+The attributes `classic`, `consumer`, `share` and `streams` of `GroupCoordinator` handle the requests of members with
+that group protocol. `offsets` handles requests for committed offsets, and `administration` those of administrators.
 
 Each method takes the request of its API and returns the response of the newest version, with error codes. The handlers
 translate it for older versions. They also check that topics and partitions exist.
@@ -125,7 +125,7 @@ class GroupCoordinator:
     # --- diagnostics -------------------------------------------------------------------------------------------
 
     def partition_states(self) -> dict[int, str]:
-        """The state of the coordinator of each `__consumer_offsets` partition that this node leads."""
+        """The coordinator's state, such as "loading" or "active", for each led partition of `__consumer_offsets`."""
         return self._runtime.states()
 
     def group_states(self) -> Iterator[str]:

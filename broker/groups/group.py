@@ -38,7 +38,9 @@ class Group(Protocol):
 
     @property
     def is_disposable(self) -> bool:
-        """Whether the group has no members, and can expire or make way for a group with another protocol."""
+        """Whether the group may be deleted without a request, which is possible only if it has no members.
+
+        This happens when the group expires, or when a member with another group protocol joins under its group id."""
         ...
 
     @property
@@ -59,7 +61,7 @@ class Group(Protocol):
         ...
 
     def check_offset_deletion(self) -> None:
-        """Raises KafkaError if offsets must not be deleted on request, because any of them may be in use."""
+        """Raises KafkaError to reject a whole OffsetDelete request, if the members' subscriptions are unknown."""
         ...
 
     def known_subscriptions(self) -> Set[str]:

@@ -133,7 +133,7 @@ class OffsetStore:
         return self._groups.get(group_id, {})
 
     def copy_of_group(self, group_id: str, topics: frozenset[str] | None) -> dict[str, Partitions]:
-        """A copy of the offsets of a group, for long work in slices. `topics=None` means all topics."""
+        """A copy of a group's offsets, for callers that pause while they read it. `topics=None` means all topics."""
         committed = self.of_group(group_id)
         names = committed if topics is None else topics & committed.keys()
         return {topic: dict(committed[topic]) for topic in names}

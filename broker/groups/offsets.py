@@ -46,8 +46,9 @@ class GroupOffsets:
     ) -> Mapping[TopicPartition, ErrorCode]:
         """Commit offsets, and return an error code for each partition. Raises KafkaError to reject the whole request.
 
-        The caller has checked that the partitions exist, and has filled in the topic names. If a topic also has its id,
-        a later topic of that name does not inherit the offsets."""
+        The caller has checked that the partitions exist, and has filled in the topic names. If the request also has a
+        topic's id, the id is stored with the offsets. They then do not apply to a topic that is recreated under the
+        same name."""
         if isinstance(request, TxnOffsetCommitRequest) and not request.group_id:
             raise KafkaError(ErrorCode.INVALID_GROUP_ID, "the group id is empty")
 
@@ -219,7 +220,7 @@ def _is_of_another_topic(committed: CommittedOffset, topic_id: bytes) -> bool:
 
 
 def _delete(shard: GroupShard, request: OffsetDeleteRequest, decision: GroupDecision, reply: Reply) -> None:
-    """The rule for OffsetDelete: delete offsets, except those of topics that the group subscribes to.
+    """Handle OffsetDelete: delete offsets, except those of topics that the group subscribes to.
 
     Raises KafkaError to reject the whole request."""
     group, offsets = shard.groups.get(request.group_id), shard.offsets

@@ -1,4 +1,7 @@
-"""Runs rules on the groups of this node, for the APIs of all group protocols."""
+"""Runs the requests of all group protocols on the groups of this node.
+
+The logic of a request is a rule: a function that reads the groups of one `__consumer_offsets` partition, and adds
+records, replies and timers to a `Decision`. The runtime then appends the records and sends the replies."""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 logger = logging.getLogger(__name__)
 
 Rule: TypeAlias = Callable[[GroupShard, GroupDecision, Reply], None]
-# A rule that also gets the assignment of a large group, if it was computed for this request.
+# Like `Rule`, with one more argument: the target assignment that was computed for this request, or None at first.
 AssignedRule: TypeAlias = Callable[[TargetAssignment | None, GroupShard, GroupDecision, Reply], None]
 
 
@@ -73,13 +76,16 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         return partition_for(group_id, count)
 
     async def ask_about(self, group_id: str, rule: Rule) -> Any:
-        """Run a rule on the partition that stores a group, and return its reply. Raises KafkaError, as `ask`."""
+        """Call `rule` with the state of the `__consumer_offsets` partition that stores the group.
+
+        Returns the reply that `rule` adds to its decision. Raises KafkaError."""
         return await self.ask(self.partition_of(group_id), rule)
 
     async def ask_assigned(self, group_id: str, rule: AssignedRule) -> Any:
-        """Like `ask_about`. If the reply is `Unassigned`, compute the assignment of the large group, and ask again.
+        """Run `rule` for a request that may need a new target assignment, and return its reply.
 
-        A computation that is already running may lack the requesting member. The next one then includes it."""
+        If `rule` replies with `Unassigned`, the assignment is computed, and `rule` runs again with it. The result may
+        come from a computation that began before the requesting member joined. `rule` then asks for another one."""
 
         async def obtain(_: TargetAssignment | None, unassigned: Unassigned) -> TargetAssignment | None:
             return await self.compute(group_id, unassigned)
@@ -87,9 +93,9 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
         return await self.ask_with(self.partition_of(group_id), None, rule, obtain)
 
     async def compute(self, group_id: str, unassigned: Unassigned) -> TargetAssignment:
-        """Compute the target assignment of a large group in slices.
+        """Compute the target assignment of a large group, with pauses in which other requests are served.
 
-        If another assignment of the group is being computed, returns that one, which may be older."""
+        If a computation for the group is already running, returns its result, which may be for an older group epoch."""
         running = self._computing.get(group_id)
         if running is None:
             running = self.slices.start(unassigned.steps)

@@ -36,9 +36,9 @@ _MS_PER_MINUTE = 60 * 1000
 class GroupShard:
     """The groups and committed offsets that one partition of `__consumer_offsets` stores.
 
-    Only `replay` and `replay_marker` change replicated state. `coordination/decision.py` says what rules may change.
-
-    The rules for requests are in the packages of the group protocols, and in `offsets` and `administration`."""
+    Replicated state changes only when a record or a transaction marker is applied, in `replay` and `replay_marker`. The
+    code that handles requests produces those records. It is in the packages of the group protocols, and in `offsets`
+    and `administration`."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class GroupShard:
     def replay(self, record: GroupLogRecord, offset: int, producer: TransactionalProducer) -> None:
         if isinstance(record, OffsetRecord):
             if record.value is not None and record.group_id not in self.groups:
-                # A group that never had members has offsets, but no group record.
+                # Create the group for its first offset: a group that never had members has no group record.
                 self.groups[record.group_id] = self._new_classic_group(record.group_id)
             if producer == NO_TRANSACTION:
                 self.offsets.replay(record, offset)
@@ -157,7 +157,7 @@ class GroupShard:
 
 
 def _class_of(group_type: str) -> type[AssignedGroup[Any, Any]]:
-    """Loads the package of a group protocol at its first use."""
+    """The group class of a group protocol. Those of share and streams groups are imported at their first use."""
     if group_type == CONSUMER_PROTOCOL:
         return ConsumerGroup
     if group_type == SHARE_PROTOCOL:

@@ -160,7 +160,8 @@ DESCRIBED_BY_CONTROLLERS = (
     ApiKey.DESCRIBE_USER_SCRAM_CREDENTIALS,
 )
 
-# Requests that change delegation tokens, which not every client may do.
+# Requests that change delegation tokens. Whether a client may send them depends on how it logged in, so the broker
+# checks that before it forwards them to the controller.
 TOKENS = (ApiKey.CREATE_DELEGATION_TOKEN, ApiKey.RENEW_DELEGATION_TOKEN, ApiKey.EXPIRE_DELEGATION_TOKEN)
 
 # Requests whose handlers a controller imports only at first use, because only clusters with mirrors send them.

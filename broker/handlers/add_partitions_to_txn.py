@@ -1,7 +1,8 @@
 """AddPartitionsToTxn (API key 24): adds partitions to a transaction before a producer writes to them (KIP-98).
 
 v2 may return PRODUCER_FENCED (KIP-588), v3 is flexible. v4 and v5 are used between brokers: they contain several
-transactions. Partition leaders use them to add partitions for V2 clients, and to verify those of V1 clients (KIP-890).
+transactions. For a producer with transaction version 2, a partition leader sends them to add its partition. With
+transaction version 1, the producer adds partitions itself, and the leader only verifies that it did (KIP-890).
 """
 
 from __future__ import annotations
@@ -93,7 +94,8 @@ def _check(
 ) -> Steps[tuple[Mapping[TopicPartition, ErrorCode], bool]]:
     """Check the permissions for the partitions, and that they exist.
 
-    Returns the error that each partition gets if any cannot be added, and whether all can be added."""
+    Returns an error code for each partition, and whether all partitions passed. The codes are for the case that some
+    failed: a partition that passed has OPERATION_NOT_ATTEMPTED."""
     image = services.metadata.image
     codes: dict[TopicPartition, ErrorCode] = {}
     is_complete = True

@@ -44,8 +44,8 @@ async def handle(
 async def _alter(services: Services, request: AlterClientQuotasRequest) -> list[KafkaError | None]:
     """Pass the changes to the controller, and return the result of each.
 
-    This is a separate function so that `changes` is freed before the request. Freeing both together blocks the event
-    loop too long."""
+    This is a separate function so that the list `changes` is freed on return, earlier than the request object. With a
+    huge request, freeing both at once would block the event loop too long."""
     changes = await services.slices.run(collect(map(_read, request.entries)))
     return await services.controller.alter_client_quotas(changes, validate_only=request.validate_only)
 

@@ -1,7 +1,7 @@
 """AlterReplicaLogDirs (API key 34): moves replicas between the data directories of a broker (KIP-113). v2 is flexible.
 
-A node has one data directory, so a replica can only stay where it is. kafka-reassign-partitions asks for that when it
-carries out a file that it has printed for the way back.
+A node has one data directory, so a replica can only stay where it is. kafka-reassign-partitions sends such a request
+when it executes the rollback file that it printed for an earlier reassignment.
 
 Not implemented:
 - other directories: LOG_DIR_NOT_FOUND. A node has one, because all its partitions share one journal.
@@ -52,7 +52,7 @@ def handle(
 
 
 def _place(services: Services, directory: str, topic: str, index: int) -> ErrorCode:
-    """NONE if the replica is in this directory, otherwise the error for the response."""
+    """The error code for a request to move a replica to `directory`. NONE if the replica is already there."""
     if directory != services.logs.data_directory:
         return ErrorCode.LOG_DIR_NOT_FOUND
     if services.partitions.find(topic, index) is not None:

@@ -1,7 +1,7 @@
 """AlterShareGroupOffsets (API key 91): sets where a share group without members reads next (KIP-932).
 
-Creates the group if it does not exist. With the start offset -1, the setting share.auto.offset.reset of the group
-decides when the first member reads.
+Creates the group if it does not exist. The start offset -1 leaves the position open: when a member first reads the
+partition, the group's setting share.auto.offset.reset determines where it starts.
 """
 
 from __future__ import annotations
@@ -40,7 +40,9 @@ async def handle(
 def _check_topics(
     services: Services, context: RequestContext, request: messages.AlterShareGroupOffsetsRequest
 ) -> Steps[tuple[messages.AlterShareGroupOffsetsResponse, dict[TopicIdPartition, int]]]:
-    """Check each partition of the request. Returns the response with their errors, and the start offsets to set."""
+    """Check each partition of the request.
+
+    Returns the response, with the errors of invalid partitions filled in, and the start offsets of the valid ones."""
     response = messages.AlterShareGroupOffsetsResponse()
     start_offsets: dict[TopicIdPartition, int] = {}
     for topic in request.topics:

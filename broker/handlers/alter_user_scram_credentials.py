@@ -1,6 +1,7 @@
 """AlterUserScramCredentials (API key 51): sets and deletes passwords for logins with SCRAM (KIP-554).
 
-The client sends the salted password. The controller derives from it what is needed to check logins, and forgets it.
+The client sends the salted password. The controller stores only the keys that it derives from the salted password to
+check logins.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ SOFTWARE_NAME_MIN_VERSION = 3
 FEATURE_LEVEL_0_MIN_VERSION = 4
 EXPECTED_NODE_MIN_VERSION = 5
 # KAFKA-18659: librdkafka before 2.11 derives the abilities of a broker from its Produce versions. Kafka 4 therefore
-# advertises more versions than it serves. This broker serves all of them.
+# advertises old Produce versions that it no longer serves. This broker needs no such exception, because it serves them.
 
 
 def handle(

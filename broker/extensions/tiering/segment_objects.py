@@ -1,7 +1,7 @@
 """Reads batches of one remote segment from object storage.
 
-Its file is read in aligned chunks. Readers of the same records share them, and the chunks after a read are loaded
-before the next request asks for them.
+A segment file is read in chunks with fixed boundaries. The chunks are cached, so readers of the same records share
+them. After a read, the following chunks are loaded in advance for the consumer's next request.
 """
 
 from __future__ import annotations
@@ -59,7 +59,9 @@ Chunk = tuple[str, int, int]
 
 @dataclass(frozen=True, slots=True)
 class SegmentObjects:
-    """A segment and the names of its objects. It implements `BatchFile`."""
+    """A remote segment, and the keys of its log file and its indexes in the object store.
+
+    It implements `BatchFile`, so code that reads batches can use it like a local segment."""
 
     segment: RemoteSegment
     log_path: str
@@ -98,7 +100,8 @@ class SegmentObjectReader:
         self._is_down = False
         self._indexes = LoadingCache(self._load_indexes, size_of=_size_of_indexes, bytes_max=index_bytes_max)
         self._chunks = LoadingCache(self._load_chunk, size_of=len, bytes_max=lambda: CHUNK_CACHE_BYTES)
-        # (log path, offset) -> position in the file
+        # The file positions at which recent reads ended, by (log path, next offset). A read that continues at such an
+        # offset needs no index lookup.
         self._positions: OrderedDict[tuple[str, int], int] = OrderedDict()
 
     async def close(self) -> None:
@@ -109,7 +112,9 @@ class SegmentObjectReader:
         return await self._indexes.get((remote.indexes_path, remote.base_offset))
 
     async def read_indexes(self, remote: SegmentObjects) -> SegmentIndexes:
-        """Read a segment's whole indexes object from the store, because the cache drops leader epochs and producers."""
+        """Read all indexes of a segment from the store, bypassing the cache.
+
+        The cached `RemoteIndexes` lack the leader epochs and the producer snapshot."""
         return await self._read_indexes(remote.indexes_path)
 
     def prefetch(self, remote: SegmentObjects) -> None:
@@ -199,7 +204,7 @@ class SegmentObjectReader:
 
     async def _load_indexes(self, key: tuple[str, int]) -> RemoteIndexes:
         path, base_offset = key
-        # Decode on a worker thread: with many producers, it takes long.
+        # Decode on a worker thread: the indexes include a producer snapshot, which can be large.
         return await in_worker(RemoteIndexes, base_offset, await self._read_indexes(path), path)
 
     async def _read_indexes(self, path: str) -> SegmentIndexes:
@@ -227,7 +232,10 @@ def _size_of_indexes(indexes: RemoteIndexes) -> int:
 
 
 def _headers(window: memoryview, remote: SegmentObjects, position: int) -> Iterator[tuple[int, BatchHeader]]:
-    """Yields the headers of the batches in `window`, which begins at `position` of the file. There is at least one."""
+    """Yields each batch header in `window`, with its position in `window`.
+
+    `window` is the part of the segment file that begins at `position`. Raises CorruptionError if it does not begin with
+    a batch header."""
     at = 0
     try:
         while not at or at + RECORD_BATCH_HEADER_SIZE <= len(window):

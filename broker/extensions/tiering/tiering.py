@@ -72,7 +72,7 @@ class Tiering:
         # The partitions that this broker leads, and their running tasks.
         self._led: dict[Partition, RemoteLogMaintenance] = {}
         self._tasks: dict[Partition, asyncio.Task[None]] = {}
-        # The last problem, so that an outage of the store is logged once.
+        # The error that `_work` logged last, or "". It is not logged again, so an outage of the store is logged once.
         self._problem = ""
         # Whether the store was seen to have the remote segments that the metadata list. Until then, nothing is uploaded
         # or deleted locally, because the store may be a folder that is not mounted.
@@ -88,7 +88,7 @@ class Tiering:
         )
 
     async def stop(self) -> None:
-        """Interrupt all uploads. The next leaders delete what is left of them."""
+        """Interrupt all uploads. The next leader of each partition deletes the partly uploaded objects."""
         tasks = list(self._tasks.values())
         for task in tasks:
             task.cancel()
@@ -101,7 +101,9 @@ class Tiering:
         return self._publisher.image.remote_logs.get((partition.topic_id, partition.index), EMPTY_REMOTE_LOG)
 
     def remote_end_offset(self, partition: Partition) -> int | None:
-        """Retention may delete local segments up to this offset. None if the partition is not tiered."""
+        """The offset up to which the local records are also in object storage. None if the partition is not tiered.
+
+        Retention may delete local segments only up to this offset."""
         if not is_tiered(partition):
             return None
         if not self._has_remote_segments:
@@ -117,8 +119,9 @@ class Tiering:
     async def delete_records_before(self, partition: Partition, offset: int) -> bool:
         """Delete the local and remote records before `offset`. Returns False if the partition is not tiered.
 
-        The new log start offset is stored in the metadata, so every later leader knows it. It is stored even if there
-        is no remote segment yet, because the first one may be about to be uploaded. Raises KafkaError."""
+        The new log start offset is stored in the cluster metadata, where later leaders of the partition find it. This
+        happens even if there is no remote segment yet, because the upload of the first segment may be about to begin.
+        Raises KafkaError."""
         level = finalized(self._publisher.image)[METADATA_VERSION]
         may_have_remote_segments = is_tiered(partition) and level >= TIERED_STORAGE_MIN_LEVEL
         if self.remote_log_of(partition) is EMPTY_REMOTE_LOG and not may_have_remote_segments:
@@ -143,13 +146,14 @@ class Tiering:
     # --- work --------------------------------------------------------------------------------------------------
 
     async def check(self) -> None:
-        """Start the work that is due."""
+        """Start a task for each led partition that has remote segments to upload or delete. Runs periodically."""
         if not self._has_remote_segments:
             self._has_remote_segments = await self._find_remote_segments()
         for count, partition in enumerate(list(self._partitions)):
             remote_log = self.remote_log_of(partition)
             if remote_log is not EMPTY_REMOTE_LOG or partition.log.config.remote_storage_enable:
-                # Apply the log start offset again, because a lagging follower may only now have reached it.
+                # Delete local records below the remote log's start offset. This is repeated at each check, because it
+                # does nothing on a follower whose high watermark is still below that offset.
                 partition.delete_below(remote_log.log_start_offset)
                 if self._has_remote_segments and partition.is_leader and partition not in self._tasks:
                     self._begin(partition)
@@ -204,7 +208,7 @@ class Tiering:
         task.add_done_callback(lambda _: self._tasks.pop(partition, None))
 
     async def _work(self, led: RemoteLogMaintenance) -> None:
-        """Run all steps that are due. After an error, the next check continues."""
+        """Run the uploads and deletions that are due for one partition. After an error, the next `check` retries."""
         try:
             while True:
                 async with self._limit:
@@ -213,8 +217,8 @@ class Tiering:
                         break
                     await step()
         except (KafkaError, ObjectStoreError, StorageError) as error:
-            # Compare store errors by type only: their messages vary in object names and durations, and would all be
-            # logged.
+            # Log a repeated error only once. Store errors are compared by type, because their messages contain object
+            # names and durations, which differ each time.
             problem = type(error).__name__ if isinstance(error, ObjectStoreError) else str(error)
             if led.leadership.is_current and problem != self._problem:
                 self._problem = problem

@@ -60,7 +60,7 @@ class UploadRate:
         begins_ms = max(self._free_at_ms, now_ms)
         self._free_at_ms = begins_ms + size_bytes * 1000 / self._bytes_per_second()
         if begins_ms > now_ms:
-            await asyncio.sleep((begins_ms - now_ms) / 1000)  # enforces the rate; nothing depends on when it ends
+            await asyncio.sleep((begins_ms - now_ms) / 1000)  # only limits the rate; it waits for no event
 
 
 class Uploader:
@@ -148,7 +148,9 @@ class Uploader:
 
 
 def is_tiered(partition: Partition) -> bool:
-    """Whether the partition's segments are uploaded. Never for internal topics, which coordinators load from disk."""
+    """Whether the partition's segments are uploaded to object storage.
+
+    Internal topics are never uploaded, because coordinators load them from the local disk."""
     return partition.log.config.is_tiered and not is_internal(partition.topic)
 
 
@@ -157,7 +159,10 @@ async def _once(data: bytes) -> AsyncIterator[bytes]:
 
 
 def is_due(source: SegmentSource, config: LogConfig, now_ms: int) -> bool:
-    """Whether `remote.copy.lag.ms` or `remote.copy.lag.bytes` allows the upload. -1 stands for the local retention."""
+    """Whether a segment is old enough to upload, or is followed by enough newer bytes.
+
+    The thresholds are `remote.copy.lag.ms` and `remote.copy.lag.bytes`. If one is -1, the topic's local retention time
+    or size is used in its place."""
     lag_ms, lag_bytes = config.remote_copy_lag_ms, config.remote_copy_lag_bytes
     if lag_ms == -1:
         lag_ms = config.effective_local_retention_ms

@@ -2,8 +2,8 @@
 
     state                entered by                                               replicated
     Empty                replay of a group record without members                 yes
-    PreparingRebalance   a rule: a member joined, left, expired or changed        no
-    CompletingRebalance  a rule: all expected members have joined                 no
+    PreparingRebalance   a member joining, leaving, expiring or changing          no
+    CompletingRebalance  the end of the wait for members to join                  no
     Stable               replay of a group record with members                    yes
     Dead                 replay of a group tombstone                              yes
 
@@ -42,7 +42,8 @@ TRANSITIONS: dict[GroupState, frozenset[GroupState]] = {
     GroupState.STABLE: frozenset({GroupState.PREPARING_REBALANCE, GroupState.DEAD}),
     GroupState.DEAD: frozenset(),
 }
-# The states that records contain. While the log is loaded, a record may change each of them to any other.
+# The only states that a group record can store. Rebalances are not in the log, so while it is loaded, a group may skip
+# states, for example from Empty directly to Stable.
 _REPLICATED = frozenset({GroupState.EMPTY, GroupState.STABLE})
 
 
@@ -115,7 +116,9 @@ class ClassicGroup:
         )
 
     def select_protocol(self) -> str:
-        """The protocol that most members prefer, among those that all support. A tie goes to the first vote."""
+        """The protocol that most members prefer, among those that all members support.
+
+        In a tie, the preference of the earliest member in `members` wins."""
         member_count = len(self.members)
         candidates = {name for name, count in self._supporters.items() if count == member_count}
         votes = Counter(member.vote(candidates) for member in self.members.values())
@@ -308,7 +311,7 @@ class ClassicGroup:
         self.update_subscribed_topics()
 
     def _replay_member(self, metadata: MemberMetadata, protocol_name: str) -> None:
-        # v0 records have one timeout for both purposes.
+        # v0 records have no rebalance timeout, so the session timeout is used in its place.
         rebalance_timeout_ms = metadata.rebalance_timeout
         if rebalance_timeout_ms == -1:
             rebalance_timeout_ms = metadata.session_timeout
@@ -325,8 +328,8 @@ class ClassicGroup:
             )
             self._insert(member)
         elif (protocol_name, metadata.subscription) not in member.protocols:
-            # The member's subscription has changed since the previous record. This happens only while the log is
-            # loaded: a running group already knows all protocols of a member.
+            # The record has a protocol or subscription that the member in memory lacks. This happens only while the log
+            # is loaded. In a running group, the member's JoinGroup request has already updated it.
             self.update_member(
                 member,
                 [(protocol_name, metadata.subscription)],

@@ -1,6 +1,6 @@
 """Requests of members with the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 
-If the members belong to a consumer group, `consumer/classic_members.py` decides about their requests.
+A consumer group (KIP-848) can have such members, too. Their requests are passed on to `consumer/classic_members.py`.
 """
 
 from __future__ import annotations
@@ -186,9 +186,10 @@ def _unknown(member_id: str, group_instance_id: str | None) -> MemberResponse:
 
 
 def _join(shard: GroupShard, joiner: Joiner, computed: TargetAssignment | None, decision: GroupDecision) -> None:
-    """The rule for JoinGroup: join a classic or consumer group, or create a classic group.
+    """Handle JoinGroup: join a classic or consumer group, or create a classic group.
 
-    `computed` is the assignment of a large consumer group. Replies with the response, or with `Unassigned`."""
+    Replies with the response, or with `Unassigned` if a large consumer group first needs a new target assignment. The
+    caller then computes that assignment, and calls again with it as `computed`."""
     request = joiner.request
     group = shard.groups.get(request.group_id)
     if isinstance(group, ConsumerGroup) and not group.is_empty:
@@ -227,7 +228,7 @@ def _sync(
     reply: Reply,
     decision: GroupDecision,
 ) -> None:
-    """The rule for SyncGroup: store the leader's assignment, and reply with the member's part once it is known.
+    """Handle SyncGroup: store the leader's assignment, and reply with the member's part once it is known.
 
     Raises KafkaError if the member is unknown, has another generation or protocol, or must rejoin."""
     if group.state is GroupState.EMPTY:
@@ -275,11 +276,13 @@ def _assignment(group: ClassicGroup, member_id: str) -> SyncGroupResponse:
 def _answer_syncs(group: ClassicGroup, decision: GroupDecision) -> None:
     """Send each waiting SyncGroup request its assignment.
 
-    Runs after the replay, which made the group Stable and set the assignment of every member."""
+    Runs after the group record with the leader's assignment was applied. That record made the group Stable and set the
+    assignment of every member."""
     assert group.state is GroupState.STABLE, f"a replayed assignment left the group {group.state}"
     for member_id, reply in group.syncing.items():
         decision.reply(reply, _assignment(group, member_id))
-        # Restart the member's session timer. If the timer expired while the SyncGroup request waited, it was ignored.
+        # Restart the member's session timer. It may have run out while the SyncGroup request waited, which does not
+        # remove a member.
         expect_heartbeat(group, group.members[member_id], decision)
     group.syncing.clear()
 
@@ -294,7 +297,7 @@ def _assignment_refused(group: ClassicGroup, decision: GroupDecision, code: Erro
 
 
 def _heartbeat(group: ClassicGroup, request: HeartbeatRequest, reply: Reply, decision: GroupDecision) -> None:
-    """The rule for Heartbeat: extend the member's session, and report whether a rebalance has begun.
+    """Handle Heartbeat: extend the member's session, and report whether a rebalance has begun.
 
     Raises KafkaError if the sender is not a member of the current generation."""
     member = group.check_member(request.member_id, request.group_instance_id)
@@ -315,7 +318,7 @@ def _leave(
     reply: Reply,
     decision: GroupDecision,
 ) -> None:
-    """The rule for LeaveGroup: remove members, and rebalance the group.
+    """Handle LeaveGroup: remove members, and rebalance the group.
 
     `request.members` contains the leaving members. The handler fills it for v0–v2."""
     responses = []

@@ -1,7 +1,7 @@
 """JoinGroup: checks the request, adds or updates the member, and starts a rebalance if necessary.
 
-Every waiting join has two timers: the session timeout of the member (or NEW_MEMBER_JOIN_TIMEOUT_MS if it does not know
-its member id yet), and the join timer of the group. So no join waits longer than the rebalance timeout.
+Two timers run while a JoinGroup request waits. The group's join timer ends the wait after the rebalance timeout. The
+member's own timer is its session timeout, or NEW_MEMBER_JOIN_TIMEOUT_MS for a new member.
 """
 
 from __future__ import annotations
@@ -137,8 +137,8 @@ def _add(group: ClassicGroup, joiner: Joiner, decision: GroupDecision, member_id
     )
     group.add(member, request.protocol_type)
     group.joining[member_id] = joiner.reply
-    # A waiting client cannot send heartbeats. If it disconnects and retries with a new id, this member must not stay in
-    # the group forever.
+    # Remove the new member if its join is not answered in time. It sends no heartbeats while it waits, so nothing else
+    # shows that its client has disconnected and joined again under a new id.
     decision.schedule(heartbeat_timer(group, member_id), NEW_MEMBER_JOIN_TIMEOUT_MS)
     reason = f"{member_id} joins (client reason: {joiner.reason})"
     rebalance_or_complete_join(group, decision, reason)

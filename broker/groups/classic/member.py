@@ -11,7 +11,8 @@ from millstream.protocol.messages.consumer_protocol import ConsumerProtocolSubsc
 
 CONSUMER_PROTOCOL_TYPE = "consumer"
 
-# The metadata begins with its version as int16. All later versions begin with the fields of version 0.
+# A consumer's protocol metadata is an int16 version, followed by its subscription. Every version of the subscription
+# begins with the fields of version 0, so one decoder reads the topics of all versions.
 _VERSION_BYTES = 2
 _decode_v0 = decoder(ConsumerProtocolSubscription, 0)
 

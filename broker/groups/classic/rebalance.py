@@ -1,6 +1,7 @@
 """Rebalances of a classic group: start, wait for members to join, and begin the next generation.
 
-The functions are rules: they change state that is not replicated, and fill a `Decision`.
+The functions directly change only state that is not replicated. They add records, replies and timers to a `Decision`,
+which the coordinator carries out afterwards.
 """
 
 from __future__ import annotations
@@ -77,8 +78,8 @@ def refuse_syncs(group: ClassicGroup, decision: GroupDecision, code: ErrorCode) 
         member.assignment = b""
     for member_id, reply in group.syncing.items():
         decision.reply(reply, SyncGroupResponse(error_code=code))
-        # Restart the member's session timer, to notice if the member has crashed. If the timer expired while the
-        # SyncGroup request waited, it was ignored.
+        # Restart the member's session timer, to notice if the member has crashed. The timer may have run out while the
+        # SyncGroup request waited, which does not remove a member.
         expect_heartbeat(group, group.members[member_id], decision)
     group.syncing.clear()
 

@@ -1,8 +1,8 @@
 """What consumer, share and streams groups have in common: the coordinator assigns their partitions or tasks.
 
-group.py            the state, drafts of its changes, and members that leave or do not respond
-member.py           its members
-assignment.py       what each member should have
-reconciliation.py   how a member of a consumer or streams group gets there, step by step
-records.py          the records, of which each is a part of a group
+group.py            the state of a group, and the removal of members that leave or do not respond
+member.py           the state of a member
+assignment.py       the target assignment: the partitions or tasks that each member should have
+reconciliation.py   how a member of a consumer or streams group reaches its target assignment, step by step
+records.py          the records in `__consumer_offsets`, each of which stores one part of a group
 """

@@ -1,7 +1,7 @@
 """Target assignments of groups whose members subscribe to topics.
 
-A small group gets its assignment in the decision that needs it. The assignment of a large group is computed in slices,
-between two decisions.
+The assignment of a small group is computed at once, by the request that needs it. For a large group, that would block
+the event loop. So its assignment is computed with pauses for other requests, and the request is then handled again.
 """
 
 from __future__ import annotations
@@ -87,8 +87,8 @@ def assign_target(
         _write(draft, finish(compute(group)), now_ms)
     elif computed is None or member_id not in computed.member_ids:
         return Unassigned(compute(group.copy()))
-    # A large group also gets here if `computed` includes the member, but the group has changed since it was computed.
-    # Do not compute again for this request: the next heartbeat of any member does that.
+    # If `computed` includes the member but was not written, the group has changed since the computation. This request
+    # does not start another computation: the next heartbeat of any member does.
     return None
 
 

@@ -1,4 +1,4 @@
-"""Groups whose partitions or tasks the coordinator assigns, and drafts of their changes."""
+"""The base class of consumer, share and streams groups, whose partitions or tasks the coordinator assigns."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, 
 
 logger = logging.getLogger(__name__)
 
-# The epoch of a new group. Its first member raises it, and so gets epoch 2, as in Kafka.
+# The group epoch of a new group. Every join increments the group epoch, so the first member gets epoch 2, as in Kafka.
 FIRST_EPOCH = 1
 # The delay before a timer's action is repeated, if its records could not be written.
 RETRY_MS = 1_000
@@ -34,7 +34,7 @@ SESSION, REVOCATION, JOIN_DEADLINE, SYNC_DEADLINE = "session", "revocation", "jo
 _REASONS = {
     SESSION: "its session expired",
     REVOCATION: "it did not give up what it had to in time",
-    # The two deadlines apply only to members of the classic protocol.
+    # JOIN_DEADLINE and SYNC_DEADLINE apply only to members of the classic protocol.
     JOIN_DEADLINE: "it did not join again in time",
     SYNC_DEADLINE: "it did not ask for its assignment in time",
 }
@@ -57,8 +57,8 @@ class AssignedGroup(ABC, Generic[M, A]):
 
     group_type: ClassVar[str]
     member_class: type[M]
-    # Up to this `size()`, each request that needs a new assignment computes it at once. Larger groups are assigned in
-    # slices, once for all waiting members, because hundreds can join together.
+    # Up to this `size()`, a request that needs a new assignment computes it without a pause. For larger groups, the
+    # computation pauses for other requests. All waiting members share it, because hundreds can join together.
     size_at_once: ClassVar[int] = 200
     # These groups do not record when they became empty, so an offset's retention starts with its commit, as in Kafka.
     empty_since_ms = None
@@ -253,7 +253,7 @@ class AssignedGroup(ABC, Generic[M, A]):
         self._hold(member)
 
     def _hold(self, member: M) -> None:
-        """Note which partitions or tasks the member has, or is still giving up."""
+        """Hook for subclasses: register the member as a holder of its partitions or tasks, also of revoked ones."""
 
     def _release(self, member: M) -> None:
         """Undo `_hold`."""
@@ -323,7 +323,10 @@ G = TypeVar("G", bound=AssignedGroup[Any, Any])
 
 
 class Draft(Generic[G]):
-    """The group as it will be after the records of a decision. Later steps of the decision see the earlier ones."""
+    """A preview of a group with the records that the current request has produced so far.
+
+    The real group changes only after the records are appended to the log. `write` adds records to the decision and
+    applies them to a copy, `group`, so that the rest of the request already sees their effect."""
 
     def __init__(self, group: G, decision: GroupDecision) -> None:
         self.group = group

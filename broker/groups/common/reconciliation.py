@@ -109,9 +109,9 @@ class ReconcilingGroup(AssignedGroup[M, A]):
             raise _stale(member)
 
     def check_offset_deletion(self) -> None:
-        """Accept every OffsetDelete request for this group.
+        """Never reject an OffsetDelete request as a whole.
 
-        The coordinator knows all subscriptions, so it refuses only the offsets of subscribed topics."""
+        All subscriptions of this group are known, so the caller can refuse just the offsets of subscribed topics."""
 
     def may_expire_offsets_of(self, topic: str) -> bool:
         return not self.is_subscribed_to(topic)
@@ -184,8 +184,8 @@ def reconcile(
 ) -> M:
     """The member after its next step towards `target`, the assignment of `epoch`.
 
-    `owned` is what the client says it has, or None if it did not say. `is_free` returns whether no other member has
-    a partition or task."""
+    `owned` is what the client says it has, or None if it did not say. `is_free(x)` returns True if no other member
+    still holds the partition or task `x`."""
     if member.state is MemberState.UNREVOKED and (owned is None or owned & member.revoking.keys()):
         return member
     kept = {each: since for each, since in member.assigned.items() if each in target}

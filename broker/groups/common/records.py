@@ -40,7 +40,8 @@ _VALUE_VERSION = 0
 class Part(StrEnum):
     """The part of a group that a record stores.
 
-    The values are in the names of Kafka's messages: ShareGroupMemberMetadataKey is the key of a MEMBER."""
+    Each value is the middle of the names of Kafka's key and value messages. For example, MEMBER is "MemberMetadata", as
+    in ShareGroupMemberMetadataKey."""
 
     GROUP = "Metadata"
     MEMBER = "MemberMetadata"
@@ -90,7 +91,7 @@ class PartRecord:
 
 @cache
 def message_classes(group_type: str, part: Part) -> tuple[type[Any], type[Any]]:
-    """The messages of key and value. Those of a group protocol are loaded when it is first used."""
+    """The message classes for the key and the value of a record. Their module is imported at the first use."""
     prefix = "" if group_type == CONSUMER_PROTOCOL else f"{group_type}_"
     messages = import_module(f"millstream.protocol.messages.{prefix}group_records")
     name = f"{group_type.title()}Group{part}"

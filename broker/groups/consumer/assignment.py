@@ -4,8 +4,8 @@
 - `range`: for each topic, every member gets a contiguous range. Topics with equally many partitions are divided in the
   same way, so that records with the same key are read together.
 
-An assignor is a pure function that runs in steps. Its result depends on the order of nothing but ids, so it is the same
-on every node.
+An assignor is a pure generator function, which yields so that other requests can be served. Its result does not depend
+on the order in which members and topics are passed to it, so it is the same on every node.
 """
 
 from __future__ import annotations
@@ -94,7 +94,8 @@ def _assign_equal_subscriptions(
         free += old[quota:]
         kept = assignment[member.member_id] = old[:quota]
         if len(kept) < quota and quota > share and len(members) - index > one_more:
-            # Leave the extra partition to a later member. That member may already have one, and can then keep it.
+            # The partitions do not divide evenly, so `one_more` members still get an extra one. Leave it to a later
+            # member, which may already own that many partitions and then need not give one up.
             quota = share
         one_more -= quota > share
         if len(kept) < quota:
@@ -178,7 +179,9 @@ class _Balance:
                 heapreplace(receivers, (load + 1, rank))
 
     def _move_partitions(self, topic: bytes) -> bool:
-        """Move partitions of the topic from the subscribers with the most partitions to those with the fewest."""
+        """Move partitions of the topic from the subscribers with the most partitions to those with the fewest.
+
+        Returns whether any partition was moved."""
         held = self._held[topic]
         subscribers = self._by_load(topic)
         receivers = [(self._load[position], rank) for rank, position in enumerate(subscribers)]
@@ -259,7 +262,7 @@ def assign(
 
 
 def _compute(group: ConsumerGroup, broker_config: BrokerConfig) -> Steps[TargetAssignment]:
-    """Compute the target assignment of the newest group epoch. The group must not change before the last step."""
+    """Compute the target assignment of the newest group epoch. `group` must not change while this generator runs."""
     topics = existing_topics(group.subscribed_topics(), group.cluster_topics())
     name = preferred_assignor(group, broker_config)
     targets = yield from ASSIGNORS[name](

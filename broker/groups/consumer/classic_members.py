@@ -7,7 +7,8 @@ The coordinator assigns their partitions, too. To them it looks like a classic g
     Heartbeat    tells the member to join again if it must give up partitions, or can have others
     LeaveGroup   removes it
 
-Each time, the member must then join, and sync, within its rebalance timeout.
+A member that was asked to join again must do so within its rebalance timeout. After each JoinGroup, it has the same
+time to send SyncGroup. Otherwise it is removed.
 """
 
 from __future__ import annotations
@@ -55,9 +56,10 @@ def join(
     group_config: GroupConfig,
     decision: GroupDecision,
 ) -> None:
-    """The rule for JoinGroup in a consumer group.
+    """Handle JoinGroup in a consumer group: add or update the member, and reply without waiting for other members.
 
-    Replies with the response, or with `Unassigned`. Raises KafkaError. The order of the checks is Kafka's."""
+    Replies with `Unassigned` instead if a large group first needs a new target assignment. Raises KafkaError. The order
+    of the checks is Kafka's."""
     request = joiner.request
     if broker_config.group_consumer_migration_policy.lower() == "disabled":
         reason = f"{group.group_id} is a consumer group (group.consumer.migration.policy=disabled)"
@@ -134,7 +136,7 @@ def _as_heartbeat(group: ConsumerGroup, joiner: Joiner, member_id: str, computed
 
 
 def sync(group: ConsumerGroup, request: SyncGroupRequest, decision: GroupDecision, reply: Reply) -> None:
-    """The rule for SyncGroup in a consumer group: reply with the member's partitions, or ask it to join again.
+    """Handle SyncGroup in a consumer group: reply with the member's partitions, or ask it to join again.
 
     Raises KafkaError if the member is unknown, or has another generation or protocol."""
     member, classic = _classic_member(group, request)
@@ -173,9 +175,10 @@ def heartbeat(
     decision: GroupDecision,
     reply: Reply,
 ) -> None:
-    """The rule for Heartbeat in a consumer group: extend the session, and report whether the member must join again.
+    """Handle Heartbeat in a consumer group: extend the session, and report whether the member must join again.
 
-    Replies with the response, or with `Unassigned`. Raises KafkaError if the sender is not a member of the generation.
+    Replies with `Unassigned` instead if a large group first needs a new target assignment. Raises KafkaError if the
+    sender is not a member of the generation.
     """
     member, classic = _classic_member(group, request)
     decision.schedule((SESSION, group.group_id, member.member_id), classic.session_timeout_ms)
@@ -226,7 +229,7 @@ def _classic_member(
 def leave(
     group: ConsumerGroup, request: LeaveGroupRequest, group_config: GroupConfig, decision: GroupDecision, reply: Reply
 ) -> None:
-    """The rule for LeaveGroup in a consumer group.
+    """Handle LeaveGroup in a consumer group: remove the named members.
 
     Administrators also use this request to remove members of the consumer protocol. An instance id is enough to name a
     member."""

@@ -39,7 +39,8 @@ from millstream.protocol.versioned import read_prefix
 
 logger = logging.getLogger(__name__)
 
-# The assignors of Kafka's clients. They add no data of their own to assignments.
+# The standard assignors of Kafka's clients. They add no data of their own to assignments, so nothing is lost when a
+# group that uses one of them is converted.
 ASSIGNORS_OF_CLIENTS = frozenset({"range", "roundrobin", "sticky", "cooperative-sticky"})
 # The metadata hash and the assignment time of a converted group. They mark its assignment as out of date, so the next
 # heartbeat computes a new one.
@@ -52,8 +53,9 @@ _LONG_AGO_MS = 0
 def upgrade(
     group: ClassicGroup, broker_config: BrokerConfig, topics: Topics
 ) -> tuple[ConsumerGroup, Sequence[PartRecord]]:
-    """A consumer group with the members of a classic group, and its records. The members are at the last generation,
-    and have the partitions of that generation.
+    """Convert a classic group. Returns the new consumer group, and the records that store it.
+
+    The last generation becomes the epoch of each member, and the members keep their partitions.
 
     Members that wait for their first generation are left out. They join again.
 
@@ -72,6 +74,7 @@ def upgrade(
         taken |= member.assigned
     for member in former:
         # With the cooperative protocol, a member goes on reading its `owned` partitions until it gets a new assignment.
+        # So it holds those too, unless another member already holds them.
         held[member.member_id] |= member.owned - taken
         taken |= member.owned
     members = [member.converted(held[member.member_id], epoch) for member in former]
@@ -120,8 +123,8 @@ class _FormerMember:
                 assignment = decode_embedded(ConsumerProtocolAssignment, member.assignment)
         except ProtocolError as error:
             raise _not_converted(group_id, f"member {member.member_id} has its own format ({error})") from None
-        # User data in an assignment would be lost by the conversion, so refuse to convert. The standard assignors are
-        # exempt: their user data is only librdkafka's copy of the subscription's user data.
+        # Refuse to convert if an assignment has user data, because that data would be lost. With a standard assignor,
+        # the loss is harmless: librdkafka only copies the subscription's user data into the assignment.
         if assignment.user_data and protocol_name not in ASSIGNORS_OF_CLIENTS:
             raise _not_converted(group_id, "its assignor adds data of its own to the assignments")
         self.assigned = set(partitions_of(assignment.assigned_partitions, topics))
@@ -188,9 +191,10 @@ def _can_downgrade(group: ConsumerGroup, broker_config: BrokerConfig) -> bool:
 
 
 def _downgraded(group: ConsumerGroup, now_ms: int) -> list[GroupLogRecord]:
-    """Tombstones of a consumer group whose members all use the classic protocol, and one generation of a classic group.
+    """The records that turn a consumer group into a classic group: its tombstones, and a classic group record.
 
-    The generation has no leader if it needs a rebalance, because the members do not have their target assignment yet.
+    If the members have not reached their target assignment yet, the classic group record names no leader.
+    `rebalance.start_timers` takes that as the signal to start a rebalance.
     """
     classic, names = ClassicGroup(group.group_id), group.topic_names()
     assignments = {}
@@ -223,7 +227,9 @@ def _classic_member(member: Member) -> ClassicMember:
 def encode_assignment(
     partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str], protocols: Sequence[tuple[str, bytes]]
 ) -> bytes:
-    """An assignment in the version that the member uses for its own metadata. `names` are those of the topic ids."""
+    """Encode partitions as an assignment of the classic protocol. `names` maps topic ids to topic names.
+
+    The format has the same version as the member's subscription in `protocols`, so that the client can decode it."""
     assigned = [
         TopicPartition(topic=names[topic_id], partitions=indexes)
         for topic_id, indexes in by_topic(partitions).items()

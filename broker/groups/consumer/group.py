@@ -47,7 +47,7 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
         super().__init__(group_id, topics)
         # The topics that match each regular expression.
         self.expressions: dict[str, frozenset[str]] = {}
-        # Derived from the members: the topics that any of them subscribes to, or None if they have changed.
+        # A cache of the topics that any member subscribes to. None if it must be computed again.
         self._subscribed_topics: Set[str] | None = None
         # The member that has a partition, or is still giving it up.
         self.holders: dict[TopicIdPartition, str] = {}
@@ -182,7 +182,8 @@ class ConsumerGroup(ReconcilingGroup[Member, TopicIdPartition]):
 def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGroup]:
     """The description of the group, for ConsumerGroupDescribe.
 
-    A member has its partitions until it has given them up. So a tool can show who holds up a rebalance."""
+    A member's assignment includes the partitions that it must give up but still holds. So a tool can show which member
+    delays a rebalance."""
     names = group.topic_names()
     # Also look up the names of topics that nobody subscribes to any more, because members may still hold their
     # partitions.
@@ -218,7 +219,9 @@ def describe(group: ConsumerGroup, assignor: str) -> Steps[messages.DescribedGro
 def _describe_partitions(
     partitions: Iterable[TopicIdPartition], names: Mapping[bytes, str]
 ) -> messages.DescribedAssignment:
-    """Omits topics that have no name in `names`, such as deleted ones."""
+    """The partitions by topic, for ConsumerGroupDescribe.
+
+    Omits topics that are not in `names`, such as deleted ones."""
     return messages.DescribedAssignment(
         topic_partitions=[
             messages.DescribedTopicPartitions(topic_id=topic_id, topic_name=names[topic_id], partitions=indexes)

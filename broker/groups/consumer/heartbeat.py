@@ -1,8 +1,10 @@
 """ConsumerGroupHeartbeat: a member joins its group, says what it has, and gets its assignment step by step.
 
-One heartbeat is one decision, and its records form one batch. A part of them could leave a member that never gets
-partitions. Two things take longer than a decision, and happen between two attempts: finding the topics that match a
-regular expression, and computing the assignment of a large group.
+All records of one heartbeat are appended as one batch. If only some of them were written, a member might never get
+partitions.
+
+Two computations can be slow: finding the topics that match a regular expression, and assigning a large group. If a
+heartbeat needs one, its attempt ends, the result is computed, and the heartbeat is handled again with that result.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ RESOLVE_AGAIN_MS = 1_000
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """A heartbeat request, its sender, and the data that was computed for it after an earlier attempt of its rule.
+    """A heartbeat request, its sender, and the results of slow computations that it has had to wait for.
 
     `matches` is a regular expression with the topics that match it, and `computed` the assignment of a large group.
     `classic` is None for members of the consumer protocol. `acls` is only compared by identity, to notice that the ACLs
@@ -192,9 +194,10 @@ def _problem(request: ConsumerGroupHeartbeatRequest, api_version: int) -> str | 
 
 
 def _decide(heartbeat: Heartbeat, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
-    """The rule for a heartbeat: the member joins, stays or leaves. May create or convert the group.
+    """Handle a heartbeat: the member joins, stays or leaves. May create or convert the group.
 
-    Replies with the response, or with `Unresolved` or `Unassigned`. Raises KafkaError."""
+    Replies with the response. If a regular expression must first be matched, or a large group assigned, the reply is
+    `Unresolved` or `Unassigned` instead, and the caller tries again with the result. Raises KafkaError."""
     request, group_id = heartbeat.request, heartbeat.request.group_id
     broker_config, group_config = shard.broker_config(), shard.group_config(group_id)
     group = shard.groups.get(group_id)
@@ -234,7 +237,7 @@ def _upgrade(
     upgraded, records = upgrade(group, broker_config, shard.cluster_topics)
     _heartbeat(upgraded, heartbeat, broker_config, group_config, decision, reply)
     if not decision.records:
-        return  # the heartbeat needs more data first; its next attempt converts the group
+        return  # the heartbeat waits for regex matches or an assignment; its next attempt converts the group
     logger.info("group %s becomes a consumer group, members: %d", group.group_id, len(upgraded.members))
     decision.records[:0] = [*group.tombstones(), *records]
     upgraded.start_timers(group_config, decision)
@@ -340,7 +343,8 @@ def _is_outdated(group: ConsumerGroup, expression: str, acls: object, broker_con
     if last.matching is not stored and last.matching != stored:
         return True  # The latest matches differ from the stored ones, because their record could not be written.
     has_same_names = last.topics is topics or last.topics.keys() == topics.keys()
-    # Cache the current `stored` and `topics` objects, so that the next call can use the fast `is` comparisons above.
+    # `stored` and `topics` may be new objects with the same topic names. Keep these objects, so that the next call
+    # needs only the fast `is` comparisons above.
     if has_same_names:
         group.resolved[expression] = last._replace(matching=stored, topics=topics)
     is_unchanged = has_same_names and last.acls is acls

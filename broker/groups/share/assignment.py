@@ -22,7 +22,7 @@ logger = logging.getLogger(__name__)
 
 
 def compute_assignment(group: ShareGroup) -> Steps[TargetAssignment]:
-    """Compute the target assignment of the newest group epoch. The group must not change before the last step."""
+    """Compute the target assignment of the newest group epoch. `group` must not change while this generator runs."""
     topics = existing_topics(group.subscribed_topics(), group.cluster_topics())
 
     @cache  # Cached, because most members subscribe to the same topics.
@@ -109,7 +109,8 @@ def _place(
 ) -> str:
     """Assign the partition to one more member.
 
-    `unfilled` has the members that are below their quota. Returns the one of them that gained a partition."""
+    `unfilled` has the members that need more partitions. Exactly one of them ends up with one more partition, though
+    not always with this one. Returns the id of that member."""
     for member_id in unfilled:
         if partition not in assigned[member_id]:
             assigned[member_id].add(partition)

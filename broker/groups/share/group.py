@@ -1,7 +1,8 @@
 """A share group (KIP-932): its replicated state, and its description for administrators.
 
-A partition can be assigned when the share coordinator has a share state for it: which of its records are finished. The
-group writes down what it is about to ask for, so that no state is forgotten when the group coordinator fails.
+A share state says which records of a partition the group has finished. The share coordinator stores it, and a partition
+can be assigned only once it exists. Before the group coordinator has share states created or deleted, it records that
+intention in its log. So its successor knows of every share state that may exist.
 """
 
 from __future__ import annotations
@@ -45,9 +46,9 @@ ASSIGNOR = "simple"
 class StatePartitions:
     """The partitions that have a share state, or may have one.
 
-    initializing    the state may exist already
-    initialized     the state exists, and the partition can be assigned
-    deleting        a topic whose states may be deleted already"""
+    initializing    partitions whose share state is being created, and may exist already
+    initialized     partitions whose share state exists, so that they can be assigned
+    deleting        ids of topics whose share states are being deleted, and may be gone already"""
 
     initializing: frozenset[TopicIdPartition] = frozenset()
     initialized: frozenset[TopicIdPartition] = frozenset()
@@ -77,8 +78,8 @@ class StatePartitions:
     def added_later(self, partitions: Collection[TopicIdPartition]) -> frozenset[TopicIdPartition]:
         """Those of `partitions` that were added to a topic after the group began to read it.
 
-        A partition counts as added if its number is above all initialized ones of its topic. A lower one can lack a
-        share state too, if an administrator set the offsets of only some partitions."""
+        A partition counts as added if its number is above all initialized ones of its topic. A missing share state
+        alone does not show that: an administrator may have set the offsets of only some partitions."""
         highest: dict[bytes, int] = {}
         for topic_id, index in self.initialized:
             highest[topic_id] = max(index, highest.get(topic_id, index))
@@ -110,7 +111,7 @@ class ShareGroupState(StrEnum):
 
 
 class ShareGroup(AssignedGroup[Member, TopicIdPartition]):
-    """A share group. Members get their target assignment at once, so a group has only two states."""
+    """A share group. It is always Empty or Stable, because members get their target assignment without a handover."""
 
     group_type = SHARE_PROTOCOL
     member_class = Member

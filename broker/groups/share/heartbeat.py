@@ -1,4 +1,4 @@
-"""ShareGroupHeartbeat: a member joins its group, stays in it, or leaves it. One heartbeat is one decision."""
+"""ShareGroupHeartbeat: a member joins its group, stays in it, or leaves it."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class _Answer:
 class ShareGroups:
     """Handles the heartbeats of share groups.
 
-    `states` has the requests of administrators for the progress of groups."""
+    `states` reads, creates and deletes the groups' share states, which say how far a group has read each partition."""
 
     def __init__(self, runtime: GroupRuntime, client: ShareStateClient) -> None:
         self._runtime = runtime
@@ -170,8 +170,8 @@ def _heartbeat(
     if unassigned is not None:
         decision.reply(reply, unassigned)
         return
-    # Update the member also while the next assignment is delayed. It then loses unsubscribed and deleted topics at
-    # once.
+    # Update the member's partitions even if the next target assignment is not computed yet. The member then loses the
+    # partitions of unsubscribed and deleted topics at once.
     if has_new_topics or draft.group.members[member_id].epoch != draft.group.epoch:
         _follow_assignment(draft, member_id)
     member = draft.group.members[member_id]

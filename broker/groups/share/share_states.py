@@ -44,7 +44,7 @@ class GroupShareStates:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def _ask(self, group_id: str, rule: Callable[[ShareGroup, GroupDecision, Reply], None]) -> Any:
-        """Run a rule on an existing share group. Raises GROUP_ID_NOT_FOUND."""
+        """Call `rule` with an existing share group, and return the reply that it gives. Raises GROUP_ID_NOT_FOUND."""
         return await self._runtime.ask_about(
             group_id, lambda shard, decision, reply: rule(find_share_group(shard.groups, group_id), decision, reply)
         )
@@ -85,8 +85,9 @@ class GroupShareStates:
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
             missing = group.uninitialized()
-            # KAFKA-20742: partitions that were added to a topic start at offset 0. share.auto.offset.reset is only for
-            # new topics, because it could skip the first records of an added partition.
+            # KAFKA-20742: a partition that was added to a topic which the group already reads starts at offset 0, so
+            # that its first records are not skipped. Other partitions get NO_START_OFFSET, which leaves the start to
+            # share.auto.offset.reset.
             added = group.states.added_later(missing)
             decision.reply(reply, ({each: 0 if each in added else NO_START_OFFSET for each in missing}, group.epoch))
 
@@ -95,15 +96,16 @@ class GroupShareStates:
             if not start_offsets:
                 return
             results = await self._initialize(group_id, start_offsets, epoch)
-            # If one partition failed, its whole topic stays uninitialized and is tried again. Otherwise, `added_later`
-            # could not tell which partitions are new.
+            # If one partition failed, keep its whole topic uninitialized, to be tried again. Otherwise, the retry could
+            # mistake the failed partition for one that was added to the topic later, and start it at offset 0.
             failed = {topic_id for (topic_id, _), code in results.items() if code}
             await self._finish_initializing(group_id, [each for each in results if each[0] not in failed])
 
     async def create_added(self, group_id: str) -> None:
         """Create share states for partitions that were added to the group's topics.
 
-        This does not wait for a heartbeat, because their records must be counted also while no member is running."""
+        This does not wait for a heartbeat, so that the group's lag includes the new partitions even while no member is
+        running."""
 
         def rule(group: ShareGroup, decision: GroupDecision, reply: Reply) -> None:
             topics = group.cluster_topics()
@@ -125,7 +127,7 @@ class GroupShareStates:
     ) -> Mapping[TopicIdPartition, ErrorCode]:
         """Forget the progress in these partitions, and start at the given offsets. Creates the group if necessary.
 
-        The partitions exist. Raises KafkaError, also if the group has members."""
+        The caller has checked that the partitions exist. Raises KafkaError, also if the group has members."""
 
         def rule(shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
             shard.check_space_for(group_id)
@@ -159,9 +161,9 @@ class GroupShareStates:
             states = group.states.finish_initializing(initialized)
             if states != group.states:
                 decision.records.append(group.states_record(states))
-                # Begin a new group epoch, so that the partitions get assigned. A small group whose assignment is
-                # already due needs none. A large group does, because its computation may have begun without these
-                # partitions.
+                # Begin a new group epoch, so that the partitions get assigned. Skip this for a small group that is
+                # already due for a new assignment, which will include them. The due assignment of a large group may
+                # already be in computation without these partitions.
                 is_due = group.epoch > group.assignment_epoch and group.size() <= group.size_at_once
                 if group.members and not is_due:
                     decision.records.append(group.next_epoch_record(group.metadata_hash))
@@ -172,7 +174,7 @@ class GroupShareStates:
     # --- deleting --------------------------------------------------------------------------------------------------
 
     async def delete(self, group_id: str, topic_ids: Collection[bytes]) -> Mapping[bytes, ErrorCode]:
-        """Forget the progress in these topics. Leaves out topics that the group has never read.
+        """Delete the group's share states for these topics. Returns an error code for each topic that had any.
 
         Raises KafkaError, also if the group has members."""
         async with self._lock(group_id):
@@ -254,7 +256,9 @@ def _begin_replacing(group: ShareGroup, partitions: Collection[TopicIdPartition]
 def _begin_deleting(
     group: ShareGroup, topic_ids: Collection[bytes] | None, decision: GroupDecision
 ) -> frozenset[TopicIdPartition]:
-    """Returns the partitions whose share states must be deleted. Topics without a state are ignored."""
+    """Record that the share states of these topics are being deleted, and return the topics' partitions.
+
+    `topic_ids=None` means all topics. Topics without share states are ignored."""
     topics = group.cluster_topics()
     states = group.states.without_deleted_topics(topics)
     chosen = states.names.keys() if topic_ids is None else states.names.keys() & topic_ids

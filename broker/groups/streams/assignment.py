@@ -24,7 +24,7 @@ logger = logging.getLogger(__name__)
 
 
 def compute_assignment(group: StreamsGroup) -> Steps[TargetAssignment]:
-    """Compute the target assignment of the newest group epoch. The group must not change before the last step."""
+    """Compute the target assignment of the newest group epoch. `group` must not change while this generator runs."""
     layout = group.layout()
     targets = yield from assign_tasks(
         {
@@ -58,7 +58,9 @@ class _Worker:
 
 @dataclass(slots=True)
 class _Process:
-    """A process of the application. Its members share a disk. `tasks` are the tasks of all of them."""
+    """One instance of the Kafka Streams application, with its members (`workers`) and all their `tasks`.
+
+    The members of a process share a disk, and so the stored state of their tasks."""
 
     place: Place
     workers: list[_Worker] = field(default_factory=list)
@@ -85,7 +87,7 @@ def assign_tasks(
 
     `members` has the process id and the present tasks of each member, `task_counts` the number of tasks of each
     subtopology. The subtopologies `stateful` get `standby_replicas` standbys of each task, if there are enough
-    processes. `places` says where each process runs."""
+    processes. `places` has the values of each process's rack-aware client tags, by process id."""
     balance = _Balance(members, places or {})
     if members:
         tasks = [(subtopology_id, index) for subtopology_id, count in task_counts.items() for index in range(count)]
@@ -132,8 +134,8 @@ class _Balance:
 
     def assign_active(self, tasks: Sequence[Task]) -> Steps[None]:
         quota = _Quota(len(tasks), len(self.workers))
-        # Sort by partition first, so that tasks which read the same partition number in different subtopologies are
-        # assigned one after the other.
+        # The next two passes give each task to the member that runs it now, or else to a member with a copy of its
+        # state. They go through the tasks by partition number first, so that the subtopologies take turns.
         left = sorted(tasks, key=lambda task: (task[1], task[0]))
         for roles in ((ACTIVE,), (STANDBY, WARMUP)):
             still_left = []
@@ -182,7 +184,7 @@ class _Balance:
     def _add_standby(self, task: Task) -> None:
         """Give a standby of the task to the process with the lowest `_cost`.
 
-        Does nothing if all processes have the task."""
+        Does nothing if every process already has the task, as active task or as standby."""
         found = [self._least_loaded(heap, task) for heap in self._by_place.values()]
         best = min(filter(None, found), key=lambda process: self._cost(process, task), default=None)
         if best is not None:

@@ -44,7 +44,7 @@ Place: TypeAlias = tuple[str | None, ...]
 class StreamsGroup(ReconcilingGroup[Member, AssignedTask]):
     group_type = STREAMS_PROTOCOL
     member_class = Member
-    # The size of a streams group counts its tasks and members.
+    # Up to this many tasks and members together, the assignment is computed without pausing for other requests.
     size_at_once = 500
 
     def __init__(self, group_id: str, topics: Topics) -> None:

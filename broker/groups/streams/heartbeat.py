@@ -1,6 +1,6 @@
 """StreamsGroupHeartbeat: a member joins its group, says what it has, and gets its tasks step by step.
 
-One heartbeat is one decision, and its records form one batch. A part of them could leave a member that never gets
+All records of one heartbeat are appended as one batch. If only some of them were written, a member might never get
 tasks.
 """
 
@@ -162,9 +162,10 @@ def _problem(request: StreamsGroupHeartbeatRequest) -> str | None:
 
 
 def _decide(shard: GroupShard, heartbeat: Heartbeat, decision: GroupDecision, reply: Reply) -> None:
-    """The rule for a heartbeat: the member joins, stays or leaves.
+    """Handle a heartbeat: the member joins, stays or leaves.
 
-    Replies with an `Answer`, or with `Unassigned`. Raises KafkaError."""
+    Replies with an `Answer`, or with `Unassigned` if a large group first needs a new target assignment. Raises
+    KafkaError."""
     request, group_id = heartbeat.request, heartbeat.request.group_id
     group, group_config = shard.groups.get(group_id), shard.group_config(group_id)
     size_max = shard.broker_config().group_streams_max_size
@@ -197,7 +198,9 @@ def _heartbeat(
     decision: GroupDecision,
     reply: Reply,
 ) -> None:
-    """Update a member that joins or stays, and bring it closer to its target tasks. `group` may be new."""
+    """Update a member that joins or stays, and bring it closer to its target tasks.
+
+    If this heartbeat creates the group, `group` is an empty object that the coordinator does not store yet."""
     request, group_id, member_id = heartbeat.request, group.group_id, heartbeat.request.member_id
     topology = _check_topology(group, request)
     owned = heartbeat.owned
@@ -271,7 +274,10 @@ def _check_tasks(owned: frozenset[AssignedTask], task_counts: Mapping[str, int])
 def _assign(
     draft: Draft[StreamsGroup], heartbeat: Heartbeat, group_config: GroupConfig, now_ms: int
 ) -> Problem | Unassigned | None:
-    """Call `assign_target`, unless the assignment must be delayed. Then return the reason for the delay."""
+    """Write a new target assignment if the group needs one.
+
+    Returns a `Problem` with the reason if the assignment is delayed. Returns `Unassigned` if the group is large, and
+    the caller must compute the assignment first."""
     use_computed(draft, heartbeat.computed, now_ms)
     group = draft.group
     if group.epoch > group.assignment_epoch:

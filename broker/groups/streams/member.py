@@ -18,13 +18,14 @@ from millstream.protocol.messages.streams_group_records import (
     TaskIds,
 )
 
-# Records of streams groups number the member states from 1, and `MemberState` from 0.
+# The offset between a `MemberState`, numbered from 0, and its value in a streams group's record, numbered from 1.
 _FIRST_STATE = 1
 
 # Subtopology id and partition.
 Task: TypeAlias = tuple[str, int]
 
-# What a member does with a task. A standby keeps a copy of its state. A warm-up copies it to become the active task.
+# What a member does with a task. ACTIVE: it processes the task's records. STANDBY: it keeps a copy of the task's state.
+# WARMUP: it builds such a copy in order to take the task over.
 Role: TypeAlias = str
 ACTIVE: Role = "active"
 STANDBY: Role = "standby"
@@ -102,7 +103,9 @@ def _task_ids(tasks: Iterable[AssignedTask], role: Role) -> list[TaskIds]:
 
 
 def _with_epochs(tasks: Mapping[AssignedTask, int]) -> list[TaskIds]:
-    """The active tasks. Only they have epochs, because only they commit offsets."""
+    """The active tasks with their assignment epochs, as a record lists them.
+
+    The epochs are used to check offset commits. Other roles commit no offsets, so their epochs are not stored."""
     return [
         TaskIds(
             subtopology_id=subtopology_id,

@@ -46,10 +46,10 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """How a topology fits the existing topics.
+    """The partition and task counts of a topology, derived from the topics that exist.
 
-    `partition_counts` are those of all topics of the topology as far as they are known, also of topics to create.
-    `task_counts` by subtopology id is empty while there is a `problem`."""
+    `partition_counts` has the count of each topic for which it is known, including internal topics still to be created.
+    `task_counts` has the count of each subtopology. It is empty if a `problem` keeps the topology from running."""
 
     problem: Problem | None
     partition_counts: Mapping[str, int] = field(default_factory=dict)
@@ -253,7 +253,9 @@ class _Flow:
 
 
 def _copartitioned(subtopology: Subtopology) -> Iterator[tuple[list[str], set[str]]]:
-    """Yields the topics of each copartition group, and those of them whose number of partitions may change."""
+    """For each copartition group, yields all its topics, and the subset whose partition count the coordinator chooses.
+
+    That subset has the repartition topics for which the application demands no count."""
     for group in subtopology.copartition_groups:
         internal = [subtopology.repartition_source_topics[index] for index in group.repartition_source_topics]
         names = [subtopology.source_topics[index] for index in group.source_topics]
@@ -261,9 +263,10 @@ def _copartitioned(subtopology: Subtopology) -> Iterator[tuple[list[str], set[st
 
 
 def _equalize(names: Iterable[str], flexible: set[str], counts: dict[str, int]) -> None:
-    """Give the `flexible` topics the partition count of the other topics in `names`, which must all have the same.
+    """Give all topics of one copartition group, `names`, the same partition count in `counts`.
 
-    If all topics are flexible, they get the largest of their counts."""
+    Only the counts of the `flexible` topics may be changed. Raises `_Mismatch` if the other topics differ in their
+    counts. If all topics are flexible, they get the largest of their counts."""
     fixed = {name: counts[name] for name in names if name not in flexible}
     if len(set(fixed.values())) > 1:
         different = name_some([f"{name}={count}" for name, count in sorted(fixed.items())])
