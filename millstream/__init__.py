@@ -6,10 +6,10 @@ Importing this package is cheap: it does not import its subpackages.
     millstream.protocol    Kafka's wire protocol: bytes to typed messages and back
     millstream.wal         a group-commit write-ahead log
     millstream.raft        the Raft consensus algorithm, without I/O
-    millstream.broker      the broker and its command line, built on the three
+    millstream.broker      the broker and its command line, built on protocol, wal and raft
 """
 
-# As typing.TYPE_CHECKING, without importing it.
+# Type checkers treat this like typing.TYPE_CHECKING. Defining it here saves the import of typing.
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from millstream.broker.tools.testing import AsyncCluster, Cluster, ClusterError

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 PYTHON_MIN = (3, 11)
-INTERRUPTED = 130  # as in broker/tools/cli/app.py
+INTERRUPTED = 130  # the exit status after Ctrl-C, as in broker/tools/cli/app.py
 
 
 def main() -> int:
@@ -16,7 +16,7 @@ def main() -> int:
     if found < PYTHON_MIN:
         return _fail("Python %d.%d or newer is required; this is Python %d.%d" % (*PYTHON_MIN, *found))  # noqa: UP031
     try:
-        if sys.argv[1:2] == ["health"]:  # often called, so with few imports
+        if sys.argv[1:2] == ["health"]:  # health checks run often, so try a fast path with few imports
             from millstream.broker.tools.cli.health import check_quickly
 
             status = check_quickly(sys.argv[2:])
@@ -24,7 +24,7 @@ def main() -> int:
                 return status
         from millstream.broker.tools.cli.app import run
 
-        return run(sys.argv[1:])  # the command's own imports are checked too
+        return run(sys.argv[1:])  # inside the `try`, because commands import further packages when they run
     except KeyboardInterrupt:  # while the modules are loaded
         return INTERRUPTED
     except ModuleNotFoundError as error:

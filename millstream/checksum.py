@@ -26,5 +26,5 @@ def _load() -> Callable[..., int]:
     return function
 
 
-# crc32c(data, crc=0) continues with the checksum `crc` of the data before.
+# crc32c(data, crc=0) returns the checksum of `data`. For data in pieces, pass the previous result as `crc`.
 crc32c = _load()

@@ -19,7 +19,7 @@ from importlib.util import module_from_spec, source_hash, spec_from_file_locatio
 
 PACKAGE = "millstream.protocol"
 MODULES = ("produce_bytes", "records.decoding", "records.filtering", "records.plain_batch", "records.walk")
-# If this environment variable is not empty, the sources run.
+# If this environment variable is not empty, the Python sources run instead of the compiled modules.
 NO_EXTENSIONS = "MILLSTREAM_NO_EXTENSIONS"
 
 
@@ -43,7 +43,7 @@ def _find_build() -> dict[str, str]:
         return {}
     try:
         suffix = f".{digest_of_sources()}{EXTENSION_SUFFIXES[0]}"
-    except OSError:  # an archive, or an installation without sources
+    except OSError:  # the sources cannot be read: they are in an archive, or not installed
         return {}
     files = {f"{PACKAGE}.{module}": stem_of(module) + suffix for module in MODULES}
     return files if all(_can_load(name, path) for name, path in files.items()) else {}

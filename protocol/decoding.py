@@ -208,7 +208,7 @@ class _DecoderWriter:
     def _array(self, wire: ArrayOf, nullable: bool, target: str) -> None:
         """Generate code for an array.
 
-        An item takes at least `size` bytes, so an impossible count is refused before the loop.
+        Before it reads any item, the code refuses a count of items that cannot fit into the remaining bytes.
         """
         src, item = self.src, wire.item
         count = self._read("B" if self.flexible else "i", "count")

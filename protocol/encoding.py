@@ -163,7 +163,7 @@ class _EncoderWriter:
                 self.src.line(f"put_tagged_fields({self._out}, (), {owner}.unknown_tagged_fields)")
 
     def _read(self, owner: str, field: Field) -> str:
-        """The expression for the value to write."""
+        """The Python expression that reads a field of `owner`, and substitutes error codes that the version lacks."""
         value = f"{owner}.{field.name}"
         if self.codes and field.name.endswith("error_code"):
             return f"{self.src.bind('codes', self.codes)}.get({value}, {value})"
@@ -196,7 +196,7 @@ class _EncoderWriter:
         elif self._pending:
             one_byte = f"{self._packed(('B', length))} if {length} < 128"
             more = f"{self._packed()} + uvarint({length})"
-            if code == "i":  # Bytes and arrays: records usually have a length of two or three bytes.
+            if code == "i":  # Bytes and arrays are often longer, so also inline the two-byte varint.
                 both = self._packed(("B", f"{length} & 127 | 128"), ("B", f"{length} >> 7"))
                 more = f"{both} if {length} < 16384 else {more}"
             self.src.line(f"{self._out} += {one_byte} else {more}")
@@ -242,7 +242,7 @@ class _EncoderWriter:
         return "0" if self.flexible else "-1"
 
     def _measure(self, length: str) -> str:
-        """The expression for a length on the wire."""
+        """The expression for an encoded length. Flexible versions write the length plus 1, because 0 means null."""
         return f"{length} + 1" if self.flexible else length
 
     def _struct_value(self, wire: StructOf, nullable: bool, value: str) -> None:

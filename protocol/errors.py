@@ -197,7 +197,8 @@ _RETRIABLE = frozenset(
 )
 
 
-# A message can quote the request. Clients cannot read strings above 32,767 bytes, and a character has up to four.
+# Longer error messages, which may quote a request, are shortened. Clients cannot read strings above 32,767 bytes, and
+# a character has up to four bytes.
 MESSAGE_CHARACTERS_MAX = 8000
 
 

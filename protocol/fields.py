@@ -103,7 +103,7 @@ class Field:
     nullable_since: int
     nullable_until: int
     tag: int | None
-    default: Any  # UNSET for mutable defaults (lists and structs), which each message needs for itself
+    default: Any  # UNSET for lists and structs: they are mutable, so each message gets a new one
 
     def in_version(self, version: int) -> bool:
         return self.since <= version <= self.until

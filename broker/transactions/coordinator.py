@@ -247,7 +247,7 @@ class TransactionCoordinator:
     def list(
         self, *, states: Collection[str], producer_ids: Collection[int], longer_than_ms: int, pattern: str
     ) -> Iterator[tuple[str, Transaction] | None]:
-        """Yields the transactional ids of this node that match all filters, and None for the others.
+        """Yields one item for each transactional id of this node: (id, state) if it matches all filters, else None.
 
         An empty filter and a negative duration match everything. Raises COORDINATOR_LOAD_IN_PROGRESS while a partition
         is loading, and INVALID_REGULAR_EXPRESSION."""

@@ -32,7 +32,9 @@ class CountedTransactions(Protocol):
 
 
 class TransactionLimits:
-    """Enforces the limits in the module docstring. `counted` returns the transactional ids of this broker."""
+    """Enforces the limits on transactional ids, and on the partitions of open transactions.
+
+    `counted` returns the transactional ids of this broker."""
 
     def __init__(
         self, config: BrokerConfig, clock: Clock, counted: Callable[[], Iterable[CountedTransactions]]

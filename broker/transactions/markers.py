@@ -77,7 +77,7 @@ class _Job:
 
 @dataclass(eq=False, slots=True)
 class _Destination:
-    """Markers that wait for the next request in one lane to one broker."""
+    """Markers that wait for the next request on one of the two connections (`Lane`) to a broker."""
 
     drainer: Drainer
     waiting: list[tuple[_Job, list[TopicPartition]]] = field(default_factory=list)

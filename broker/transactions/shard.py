@@ -1,4 +1,4 @@
-"""The transactional ids of one `__transaction_state` partition, and the rules for their requests."""
+"""The transactional ids of one `__transaction_state` partition, and the handlers ("rules") of their requests."""
 
 from __future__ import annotations
 
@@ -18,13 +18,14 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import ControlType
 
 TransactionDecision: TypeAlias = Decision[TransactionRecord]
-# Response to InitProducerId and EndTxn: the rule must run again with a new producer id from the controller.
+# Internal reply to InitProducerId and EndTxn: the caller must get a new producer id from the controller, and call the
+# same method again with it.
 PRODUCER_ID_NEEDED = DataNeeded()
 _EXPIRATION_TIMER: TimerKey = ("expiration",)
 _TIMEOUT = "timeout"
 _COMPLETION = "completion"
 _NEXT = "next"
-# Pause before the coordinator repeats a record that could not be appended, and that no client would request again.
+# Pause before the coordinator retries a failed append that no client would retry, such as the abort after a timeout.
 APPEND_RETRY_MS = 1000
 # How long the first request of a new transaction may wait for the markers of the producer's previous transaction. The
 # markers usually take a few milliseconds. Waiting is faster than an error, after which librdkafka and Java pause for 20
@@ -45,9 +46,10 @@ class TransactionShard:
     """The transactional ids that one partition of `__transaction_state` stores.
 
     `coordinator_epoch` is the leader epoch of the partition. `transaction_version` returns the present level of the
-    feature. `limits` are those of the broker. `expiry_ms` returns the time by which ids expire, see `ExpiryClock`.
+    feature transaction.version. `limits` are the broker's limits for transactions. `expiry_ms` returns the time by
+    which ids expire, see `ExpiryClock`.
 
-    `send_markers` is called for committed decisions only, and again for the same decision after a failover."""
+    `send_markers` is called once a transaction's outcome is committed to the log, and again after a failover."""
 
     def __init__(
         self,
@@ -123,8 +125,8 @@ class TransactionShard:
         if kind == _COMPLETION:
             self._complete(transactional_id, transaction, decision)
         elif transaction.state is TransactionState.ONGOING:
-            # The open transaction has timed out. This cannot be an earlier transaction's timer, because each new
-            # transaction replaces it.
+            # The open transaction has timed out. This cannot be an earlier transaction's timer, because a transactional
+            # id has only one timeout timer, and each new transaction sets it again.
             self._fence(transactional_id, transaction, decision)
             self._retry_if_refused(key, decision)
 
@@ -152,7 +154,7 @@ class TransactionShard:
         decision: TransactionDecision,
         reply: Reply,
     ) -> None:
-        """The rule for InitProducerId.
+        """Handle InitProducerId.
 
         Responds with producer id and epoch, or with PRODUCER_ID_NEEDED if `new_producer_id` is None and needed."""
         transaction = self.transactions.get(transactional_id)
@@ -315,7 +317,7 @@ class TransactionShard:
     def _begin_next(self, transactional_id: str, decision: TransactionDecision) -> None:
         """Run the oldest request that waited for the previous transaction to complete.
 
-        Each request gets its own decision, because it must see the records of those before it."""
+        The remaining requests run one by one afterwards, because each must see the records that earlier ones wrote."""
         waiting = self._waiting[transactional_id]
         again, reply = waiting.pop(0)
         if waiting:

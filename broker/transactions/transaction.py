@@ -96,7 +96,7 @@ class Transaction:
 
     @property
     def deadline_ms(self) -> int:
-        """When an open transaction is aborted."""
+        """The time at which the transaction times out, and is aborted if it is still open."""
         return self.start_ms + self.timeout_ms
 
 
@@ -104,7 +104,9 @@ class Transaction:
 
 
 def is_retry(transaction: Transaction, expected: tuple[int, int]) -> bool:
-    """Whether the producer already has what it asks for: it did not receive the response to its last request."""
+    """Whether a request is a retry of the one that last bumped the epoch, because the response was lost.
+
+    `expected` is the producer id and epoch in the request."""
     producer_id, epoch = expected
     same_id = producer_id in (transaction.producer_id, transaction.previous_producer_id)
     return same_id and epoch == transaction.last_producer_epoch != NO_PRODUCER_EPOCH
@@ -128,7 +130,7 @@ def new_producer_id(
 ) -> Transaction:
     """The state with another producer id: for a new transactional id, or after the last epoch of the present one.
 
-    `keep_last`: see `bump_epoch`."""
+    With `keep_last`, the old epoch is remembered, so that a retry of the request is recognised."""
     return Transaction(
         producer_id,
         0,
@@ -219,7 +221,7 @@ def verify_partitions(
 def end(
     transaction: Transaction | None, producer_id: int, producer_epoch: int, *, committed: bool, now_ms: int
 ) -> Transaction | None:
-    """EndTxn of V1 clients: the decision.
+    """Handle EndTxn of V1 clients. Returns the transaction in the state PREPARE_COMMIT or PREPARE_ABORT.
 
     Returns None if the transaction already ended this way, because the request is a retry."""
     transaction = check_producer(transaction, producer_id, producer_epoch)
@@ -272,7 +274,9 @@ def end_and_bump(
 def _end_again(
     transaction: Transaction, producer_id: int, committed: bool, new_producer_id: int | None, now_ms: int
 ) -> Transaction | None:
-    """Handle an EndTxn with the producer's previous epoch: a retry, or a request that arrived after a timeout."""
+    """Handle an EndTxn with the producer's previous epoch: a retry, or a request that arrived after a timeout.
+
+    Returns None if the state need not change."""
     if transaction.state is TransactionState.COMPLETE_COMMIT and not committed:
         raise _invalid_state(transaction, committed)
     if transaction.state is not _completed(committed):

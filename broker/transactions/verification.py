@@ -155,7 +155,9 @@ class TransactionVerifier:
     # --- the coordinator ---------------------------------------------------------------------------------------------
 
     def _is_verified(self, transactional_id: str, producer: TransactionalProducer, unverified: Unverified) -> bool:
-        """Verify a partition of a V1 client without waiting. If this returns False, use `verify`."""
+        """Fast path for V1 clients: verify a partition without waiting, if the coordinator is on this node.
+
+        False is no refusal: the caller must then ask the coordinator with `verify`."""
         coordinator = self._coordinator(transactional_id)
         if (
             coordinator is None
@@ -292,7 +294,9 @@ def _transactional_fields(records: bytes | memoryview | None) -> tuple[Transacti
 
 
 def has_several_producers(request: ProduceRequest) -> bool:
-    """Whether transactional records of one request are from several producer ids or epochs. Kafka refuses all of it."""
+    """Whether transactional records of one request are from several producer ids or epochs.
+
+    Kafka refuses such a request as a whole."""
     if sum([len(topic.partition_data) for topic in request.topic_data]) < 2:
         return False
     fields = [_transactional_fields(data.records) for topic in request.topic_data for data in topic.partition_data]

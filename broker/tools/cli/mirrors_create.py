@@ -180,7 +180,9 @@ def connection_settings(command_config: str | None, schema_registry: str | None)
 
 
 def _source_settings(path: str | None) -> dict[str, str]:
-    """The settings of the file that concern the connection. Certificates are included, because the nodes need them."""
+    """The connection settings in the client properties file at `path`.
+
+    Certificates are included, because the nodes need them to connect to the other cluster."""
     if path is None:
         return {}
     from millstream.broker.security.client_config import portable_settings
@@ -189,7 +191,9 @@ def _source_settings(path: str | None) -> dict[str, str]:
 
 
 def _registry_settings(url: str | None) -> dict[str, str]:
-    """The mirror's settings for a schema registry. The login is a setting of its own, because addresses are shown."""
+    """The mirror's settings for a schema registry.
+
+    A login in the URL moves to a separate setting, because the URL setting is not hidden like a password."""
     if url is None:
         return {}
     logins, addresses = [], []

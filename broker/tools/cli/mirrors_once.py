@@ -21,7 +21,7 @@ POLL_S = 0.5
 # Give up after so long without progress, also if the status shows no error.
 STALLED_S = 300.0
 
-# By topic and partition.
+# An offset for each (topic, partition).
 Offsets = dict[tuple[str, int], int]
 
 

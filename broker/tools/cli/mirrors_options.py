@@ -9,7 +9,7 @@ import typer
 from millstream.broker.tools.cli.options import BOOTSTRAP_VARIABLES, COMMAND_CONFIG_VARIABLE
 from millstream.broker.tools.cli.output import say
 
-# The command has done its work, but the two clusters differ. With exit status 1, nothing has changed.
+# The exit status if a command has done its work, but the two clusters differ. Status 1 means that nothing has changed.
 DIFFERS = 3
 
 Name = Annotated[str, typer.Argument(metavar="MIRROR", help="Name of the mirror.")]

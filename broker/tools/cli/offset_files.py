@@ -31,7 +31,7 @@ GroupOffsets = dict[str | None, dict[TopicPartition, int]]
 def line_of(group: str | None, partition: TopicPartition, offset: int) -> str:
     """The CSV line for one offset.
 
-    Names of topics need no quotation marks. As in Kafka's tool, some names of groups get them."""
+    A group name is quoted if it contains a comma, a quotation mark or white space. Topic names never do."""
     names = [partition[0]] if group is None else [group, partition[0]]
     return ",".join([*map(_quoted, names), str(partition[1]), str(offset)])
 
@@ -47,7 +47,9 @@ def offsets_of(group: str, offsets: GroupOffsets) -> Mapping[TopicPartition, int
 
 
 def read_group_offsets(path: str) -> GroupOffsets:
-    """Lines without a group are for all groups. Raises OSError and typer.BadParameter."""
+    """Read a CSV file of offsets. Lines without a group are stored under the key None.
+
+    Raises OSError and typer.BadParameter."""
     found: GroupOffsets = {}
     try:
         lines = _LINE_BREAK.split(read_text_file(path))

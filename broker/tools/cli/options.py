@@ -51,7 +51,7 @@ SchemaRegistry = Annotated[
 
 DEFAULT_BOOTSTRAP = "127.0.0.1:9092"
 DEFAULT_TIMEOUT_S = 15.0
-# Environment variables with the values of these options.
+# Environment variables that can replace --bootstrap-server and --command-config.
 BOOTSTRAP_VARIABLES = ["MILLSTREAM_BOOTSTRAP_SERVERS", "KAFKA_BOOTSTRAP_SERVERS"]
 COMMAND_CONFIG_VARIABLE = "MILLSTREAM_COMMAND_CONFIG"
 GRANT = "millstream acls create"
@@ -86,7 +86,7 @@ def _cluster_options(
         ),
     ] = None,
 ) -> None:
-    """The options of `with_client`. They are the parameters of `connected`."""
+    """Declares the options that `with_client` adds to a command. Their values are passed to `connected`."""
 
 
 def with_client(command: Callable[..., None]) -> Callable[..., None]:
@@ -228,7 +228,7 @@ def parse_settings(items: Sequence[str], *, option: str) -> dict[str, str]:
     for key, value in parse_pairs(items, option=option):
         key, value = key.strip(), value.strip()
         if result.setdefault(key, value) != value:
-            # Without the values, which may be secrets.
+            # The message omits the values, because they may be secrets.
             raise typer.BadParameter(f"{key} has two different values", param_hint=option)
     return result
 

@@ -26,7 +26,7 @@ _INVISIBLE = re.compile("[\x7f-\x9f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069
 def accept_any_text() -> None:
     """Let stdout print escapes for characters that its encoding lacks. Python does the same for stderr."""
     if isinstance(sys.stdout, io.TextIOWrapper):
-        with suppress(OSError):  # stdout was replaced by a pipe after the start of Python
+        with suppress(OSError):  # reconfigure can fail if stdout was replaced by a pipe after Python started
             sys.stdout.reconfigure(errors="backslashreplace")
 
 

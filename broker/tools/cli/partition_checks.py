@@ -33,7 +33,7 @@ class Replica:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """One damage. `problem` says why it is not repaired, and is None if it is."""
+    """A damaged range of offsets in a replica. `problem` says why it was not repaired, or is None after a repair."""
 
     topic: str
     partition: int
@@ -123,7 +123,9 @@ def _check_all(client: Client, replicas: list[Replica], *, gives_up: bool) -> Re
 
 
 def _check(client: Client, replica: Replica, report: Report, *, gives_up: bool) -> None:
-    """Each request checks one segment. Raises ClientError if the node does not answer, and KafkaError."""
+    """Have the node check a replica for damage, one segment per request, and add the results to `report`.
+
+    Raises ClientError if the node does not answer, and KafkaError if it answers with an error."""
     offset = 0
     while offset >= 0:
         request = CheckLogRequest(

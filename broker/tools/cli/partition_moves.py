@@ -55,7 +55,7 @@ def new_plan(client: Client, *, topics: Sequence[str] | None = None, nodes: Sequ
 
 
 def _machines(client: Client) -> dict[int, str]:
-    """The machines of nodes that share one. Other Kafka-compatible brokers do not know them."""
+    """The machine name by node id, for nodes that share a machine. Only Millstream brokers report these names."""
     if ApiKey.DESCRIBE_CLUSTER not in client.any().api_versions:
         return {}
     brokers = client.send_to_any(DescribeClusterRequest(), DescribeClusterResponse).brokers
@@ -72,7 +72,7 @@ def make_moves(client: Client, moves: Sequence[Move], *, throttle: int | None) -
     """Start the moves, and wait until they are complete."""
     start_moves(client, moves, throttle=throttle)
     wait_for_moves(client)
-    # The new replicas may now lead their partitions.
+    # A move may have changed the preferred leader, so run a preferred leader election.
     elect_leaders(client, [(move.topic, move.partition) for move in moves], unclean=False)
 
 
@@ -117,7 +117,9 @@ def wait_for_moves(client: Client) -> None:
 
 
 def cancel_moves(client: Client, partitions: Sequence[TopicPartition] | None) -> list[TopicPartition]:
-    """Stop the moves of these partitions, or all. Returns those that moved. They keep their former replicas."""
+    """Cancel the moves of these partitions, or of all if None. The partitions keep their former replicas.
+
+    Returns the partitions whose moves were cancelled."""
     moving = running_moves(client)
     cancelled = [key for key in moving if partitions is None or key in partitions]
     if cancelled:

@@ -2,8 +2,8 @@
 
 It ends with status 0 when all partitions are where they belong, and is started again otherwise.
 
-All processes share one disk, and a partition is on it twice while it moves. So only those move at a time that leave the
-disk less than nearly full. If clients take that space meanwhile, the moves are cancelled.
+All processes share one disk, and a partition is on it twice while it moves. So partitions move in rounds, each small
+enough that the disk does not become nearly full. If clients take that space meanwhile, the moves are cancelled.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ POLL_S = 0.5
 PLANS_MAX = 20
 # Partitions up to this size move first and without a throttle, because that takes only a moment.
 SMALL_BYTES = 10_000_000
-# The limit of moves for each node, in bytes per second. Clients need the disk and the processor at the same time.
+# The replication throttle of each node during moves, in bytes per second. It leaves disk and CPU time for clients.
 THROTTLE = 50_000_000
 # The most disk space that moved records take in the journal of a process, in addition to the segments. A checkpoint
 # trims the journal before it grows larger.
@@ -102,10 +102,10 @@ def without_nodes(
     available: Collection[int],
     stopped: Collection[int] = (),
 ) -> dict[TopicPartition, list[int]]:
-    """The assignments without replicas on `leaving`. They move within the machine, unless a partition would lose a
-    replica that another machine can have.
+    """New assignments that have no replicas on the nodes `leaving`.
 
-    Raises ClientError if only a node that is `stopped` can have it."""
+    These replicas move to the nodes `staying` on this machine. If those are too few to keep a partition's replication
+    factor, other `available` nodes are used too. Raises ClientError if keeping it would need a `stopped` node."""
     plan = Plan(assignments, dict.fromkeys([*staying, *sorted(available)]))
     for key, replicas in assignments.items():
         others = [node for node in replicas if node not in leaving]
@@ -135,7 +135,7 @@ def spread(assignments: Assignments, nodes: Sequence[int]) -> dict[TopicPartitio
 
 
 class SharedDisk:
-    """The disk of the processes `nodes`."""
+    """Decides which moves fit on the disk that the nodes `nodes` share. `space` returns its size and free space."""
 
     def __init__(self, nodes: Collection[int], space: Callable[[], DiskSpace]) -> None:
         self.nodes = frozenset(nodes)

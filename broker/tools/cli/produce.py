@@ -25,9 +25,9 @@ from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
-# How many times longer than the largest message a line may be. A character can have six bytes in JSON. Few records are
-# compressed to less than a hundredth.
+# An input line may be this many times longer than max.message.bytes, because a JSON escape takes six bytes.
 LINE_FACTOR = 6
+# The same factor with compression. Few records are compressed to less than a hundredth.
 COMPRESSED_LINE_FACTOR = 100
 
 

@@ -1,4 +1,6 @@
-"""`millstream groups pause` and `resume`: for the time when a service behind the workers of a share group is down."""
+"""`millstream groups pause` and `resume`: stop and continue the delivery of records to a share group.
+
+A pause helps while a service that the group's consumers depend on is down."""
 
 from __future__ import annotations
 

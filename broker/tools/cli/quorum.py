@@ -69,7 +69,7 @@ def _row(quorum: Quorum, replica: ReplicaState, role: str) -> dict[str, object]:
 
 
 def _summary(quorum: Quorum) -> Iterator[str]:
-    """The lines of kafka-metadata-quorum after the cluster id."""
+    """The output of `kafka-metadata-quorum describe --status`, without its first line, the cluster id."""
     state = quorum.state
     slowest = min(state.current_voters, key=lambda voter: voter.log_end_offset)
     leader = _find(state.current_voters, state.leader_id) or slowest

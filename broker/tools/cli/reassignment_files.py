@@ -21,7 +21,7 @@ import typer
 from millstream.broker.config.text_files import TextFileError, parse_json, read_text_file
 
 VERSION = 1
-# In "log_dirs": lets the broker choose its data directory.
+# The entry in a partition's "log_dirs" that lets the broker choose the data directory.
 ANY_DIRECTORY = "any"
 SHOWN_LENGTH_MAX = 200
 TOPIC_NAME_LENGTH_MAX = 249

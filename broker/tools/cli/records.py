@@ -20,7 +20,7 @@ from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 app = typer.Typer(cls=KafkaGroup, no_args_is_help=True, help="Delete records up to an offset or a time.")
 
-# In a file of kafka-delete-records: all records.
+# The offset that means "delete all records", as in the files of kafka-delete-records.
 END = -1
 COLUMNS = {"topic": "TOPIC", "partition": "PARTITION", "before": "FIRST OFFSET", "after": "NEW", "records": "RECORDS"}
 CONFIRMATION = "delete records"

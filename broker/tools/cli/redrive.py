@@ -87,9 +87,9 @@ def _show_plan(letters: DeadLetterQueue, chosen: Sequence[DeadLetter], *, empty:
 
 
 def _give_back(letters: DeadLetterQueue, chosen: Iterator[DeadLetter], group: str, *, as_json: bool) -> None:
-    """Give the letters back, and print the result.
+    """Write the chosen dead letters back to their original topics, and print the result.
 
-    Raises ClientError if a record was refused, after all others are back."""
+    Raises ClientError if a record was refused, but only after all other records are written."""
     with progress_bar("Giving back", total=None) as advance:
         outcome = letters.give_back(chosen, advance)
     refused = [_row(letter) | {"problem": problem} for letter, problem in outcome.refused]
@@ -104,7 +104,7 @@ def _give_back(letters: DeadLetterQueue, chosen: Iterator[DeadLetter], group: st
 
 
 def _queue_of(client: Client, group: str) -> str:
-    # Older releases of Kafka do not have this setting.
+    # `found` may be empty, because older releases of Kafka do not have this setting.
     found = describe_configs(client, ResourceType.GROUP, group, keys=["errors.deadletterqueue.topic.name"])
     queue = found[0].value if found else None
     if not queue:

@@ -200,7 +200,7 @@ def _show(resets: Sequence[Reset], *, is_one: bool, export: bool, executed: bool
 def _require_no_members(client: Client, group: str) -> None:
     """Raises ClientError if the group has members.
 
-    Members would overwrite the new offsets with their next commit. The group may also not exist yet."""
+    Members would overwrite the new offsets with their next commit. A group that does not exist is accepted."""
     try:
         description = describe_group(client, group)
     except KafkaError as error:

@@ -25,7 +25,9 @@ from millstream.protocol.records import Record
 
 
 class ValueDecoder:
-    """Decodes keys and values with the schemas that they name. Says on stderr why it cannot, once for each reason."""
+    """Decodes keys and values with the schemas that they name.
+
+    If data cannot be decoded, the reason is printed to stderr. Each reason is printed only once."""
 
     def __init__(self, registry: RegistryClient) -> None:
         self._ask = asking(registry)
@@ -64,9 +66,10 @@ class ValueDecoder:
 
 
 def value_encoder(registry: RegistryClient, subject: str, number: int | None) -> Encoder | None:
-    """Encodes with the schema that has the id `number`, or else with a version of the subject, by default the latest.
+    """A function that encodes values with a schema from the registry.
 
-    None if there is no such subject. Raises ClientError."""
+    It uses the schema with the id `number`, or else a version of `subject`, by default the latest.
+    Returns None if there is no such subject. Raises ClientError."""
     ask = asking(registry)
     schema = result_of(find_schema(ask, subject if number is None else number))
     if schema is None:

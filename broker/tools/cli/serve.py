@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("millstream")
 
-# Set by image.py.
+# If this environment variable is set, the broker runs in Millstream's container image. image.py sets it.
 IMAGE_VARIABLE = "MILLSTREAM_IMAGE"
 
 

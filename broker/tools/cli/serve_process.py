@@ -24,8 +24,8 @@ ALIVE_S = 10.0
 
 
 def main() -> None:
-    gc.disable()  # as in `serve`: during the imports, it would find nothing
-    # Before the first message: a process may have to wait for process 0, and loads its program meanwhile.
+    gc.disable()  # garbage collection during the imports would find nothing to free
+    # Import the broker before waiting for the supervisor's settings, which may arrive only after process 0 has started.
     import millstream.broker.node.process  # noqa: F401
 
     admin_ports: dict[int, int] = {}

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-# In the directory of a cluster: the faults, and the control address of each node (`node-ID`).
+# A subdirectory of a test cluster's directory. It holds the rules for injected faults, and for each node a file
+# `node-ID` with the address of its HTTP server for tests.
 CONTROL_DIRECTORY = "test-control"
 
 # A restored backup may be older than the retention of its topics and groups. Records then expire only when a test calls

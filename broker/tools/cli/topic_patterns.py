@@ -27,7 +27,7 @@ _LIST_COMMA = re.compile(r",(?![0-9]*\})")
 
 
 def names_or_patterns(arguments: Sequence[str]) -> list[str]:
-    """Replace `--topic` with `--matching` where its value is not a name."""
+    """The command-line arguments, with `--matching` in place of each `--topic` whose value is a pattern or a list."""
     return _replaced(arguments, is_filter=False)
 
 

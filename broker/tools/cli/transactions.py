@@ -25,7 +25,7 @@ app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, describe and abort transactions, and find hanging ones."
 )
 
-# The default of transaction.max.timeout.ms.
+# The default of --max-transaction-timeout. It equals the default of the broker's transaction.max.timeout.ms.
 MAX_TIMEOUT_MINUTES = 15
 
 

@@ -30,7 +30,9 @@ READ_BYTES = 64 * 1024
 
 
 class Channel:
-    """One end. `receive` waits for the next message, and `read` does not."""
+    """One end of the socket pair between the supervisor and a child process.
+
+    `receive` waits for the next message, and `read` does not."""
 
     def __init__(self, connection: socket.socket) -> None:
         self._connection = connection

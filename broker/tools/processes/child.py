@@ -17,7 +17,7 @@ from millstream.broker.tools.processes.channel import Channel
 
 # From Linux's <sys/prctl.h>.
 PR_SET_PDEATHSIG = 1
-# Runs the code of the parent, wherever that was imported from.
+# The child's `python -c` program. It extends sys.path, so that the child finds the parent's millstream package.
 _PROGRAM = "import sys; sys.path.append({!r}); from {} import main; main()"
 # Only the supervisor reports to the service manager.
 _NOT_INHERITED = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")

@@ -1,4 +1,4 @@
-"""A node of a service, as its supervisor sees it: the process, its state, and when it starts again."""
+"""The supervisor's record of one node of `serve --processes N`: its process, its state, and its next restart."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from millstream.broker.tools.processes.plan import ProcessPlan
 
 logger = logging.getLogger(__name__)
 
-# The pause before a process starts again. After the first failure it does so at once.
+# Bounds of the pause before a failed process is restarted. The first restart has no pause.
 PAUSE_S_MIN, PAUSE_S_MAX = 0.5, 30.0
-# A process that has served for this long had no lasting problem.
+# If a process fails after it has served for this long, its restart pause and its count of failed starts are reset.
 STABLE_S = 60.0
 
 
@@ -25,11 +25,11 @@ class Member:
         self.child: Child | None = None
         self.start_at_s: float | None = 0.0
         self.has_settings = False
-        # Whether its files allow the start, and whether it waits for the message that it may change them.
+        # Whether the node has found its data directory usable, and whether it waits for permission to write to it.
         self.is_checked = self.waits_for_checks = False
-        # Whether the controller has registered it, and whether it waits for the message that it may serve clients.
+        # Whether the controller has registered the node, and whether the node waits for permission to serve clients.
         self.has_joined = self.waits_for_others = False
-        # None while it does not serve clients.
+        # The node's addresses. None while the node does not serve clients.
         self.started: Started | None = None
         self.served_from_s = self.heard_s = 0.0
         self.kill_at_s: float | None = None

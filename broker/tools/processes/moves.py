@@ -1,11 +1,11 @@
-"""Moves partitions between the processes of a service when their number has changed.
+"""Moves partitions between the processes of `serve --processes N` when N has changed.
 
     <data>/processes/spread-over        over how many processes the partitions are spread, as text
 
 1. While all processes serve clients, a program moves the partitions (`broker.tools.cli.process_moves`).
-2. The processes that are no longer wanted stop. Now they cannot get new partitions. One whose directory still has files
-   of partitions goes on running: the program may not see all topics, and an operator may need what was set aside.
-3. The program removes them from the cluster, if they have none. Otherwise they start again, and the first step follows.
+2. The surplus processes stop, so that they cannot get new partitions. They keep running while one of their directories
+   still has partition files: the program may not see all topics, and an operator may still need these files.
+3. The program removes the stopped nodes from the cluster. If one still has a partition, they restart, back at step 1.
 4. Their directories are removed.
 
 A program that fails is started again. So is an unfinished step at the next start of the service.
@@ -29,26 +29,26 @@ logger = logging.getLogger(__name__)
 MOVES_PROGRAM = "millstream.broker.tools.cli.process_moves"
 SPREAD_FILE = "spread-over"
 REMOVED_SUFFIX = "-removed"
-# The pause before the program starts again.
+# Bounds of the pause before MOVES_PROGRAM runs again after a failed attempt.
 PAUSE_S_MIN, PAUSE_S_MAX = 5.0, 300.0
 
 
 class Moves:
-    """Runs the steps that move partitions between processes.
+    """Moves partitions between processes after their number has changed, and then removes the surplus processes.
 
-    `next_s` is the time of the next attempt, or None if it only depends on the processes."""
+    `next_s` is the time of the next attempt, or None if no retry is scheduled."""
 
     def __init__(self, data_directory: str, count: int, *, has_former: bool, log_level: str) -> None:
         self._directory = os.path.join(data_directory, PROCESSES_DIRECTORY)
         self._path = os.path.join(self._directory, SPREAD_FILE)
         self._count = count
         self._log_level = log_level
-        # In a new cluster, partitions are spread from the beginning.
+        # A new cluster needs no moves: its partitions are spread over all processes when they are created.
         is_new = not os.path.exists(os.path.join(data_directory, "metadata"))
         self._is_needed = has_former or (not is_new and self._recorded() != count)
         self._is_recorded = False
         self._child: Child | None = None
-        # Whether the processes that leave have stopped, or are stopping.
+        # Whether the surplus processes were asked to stop. The next step removes them from the cluster.
         self._removes = False
         self._pause_s = PAUSE_S_MIN
         self.next_s: float | None = None
@@ -61,7 +61,9 @@ class Moves:
             return 1
 
     def proceed(self, members: Sequence[Member], now_s: float) -> None:
-        """Do what is due. Call it when all processes have served clients once, and then whenever something changes."""
+        """Check whether the running step has ended, and start the next step if possible.
+
+        Call this when all processes have served clients once, and then whenever something changes."""
         leaving = [member for member in members if member.plan.is_leaving]
         if self._child is not None:
             status = self._child.poll()

@@ -58,7 +58,7 @@ class ProcessPlan:
     node_id: int
     directory: str
     is_leaving: bool
-    # They may contain passwords.
+    # Left out of the repr, because settings may contain passwords.
     settings: Mapping[str, str] = field(repr=False)
 
     def __str__(self) -> str:
@@ -124,9 +124,9 @@ def plan_processes(
 
 
 def without_setup(settings: Mapping[str, str]) -> dict[str, str]:
-    """The settings without those of the set-up.
+    """The settings without those about the set-up file (`serve --setup`).
 
-    Only process 0 applies the set-up, and only at the start of the service."""
+    Only process 0 applies that file, and only at the start of the service."""
     return {key: value for key, value in settings.items() if key not in SETUP_KEYS}
 
 
@@ -145,7 +145,7 @@ def _connections_within_the_machine(config: BrokerConfig, static: Mapping[str, s
         "controller.listener.names": OF_CONTROLLER,
     }
     if is_secured:
-        # Nobody else can have this name, so it can be a super user.
+        # The processes log in to each other as this user. Its name is random, so it is safe to make it a super user.
         user, password = f"processes-{secrets.token_hex(8)}", secrets.token_urlsafe()
         login = f'{PLAIN_MODULE} required username="{user}" password="{password}" user_{user}="{password}";'
         for name in names:
@@ -224,7 +224,8 @@ class _Addresses:
     def of_process(self, index: int, *, is_leaving: bool) -> dict[str, str]:
         """The listener settings of one process.
 
-        Raises ConfigError if another listener has a port that a process needs. One that leaves can use any port."""
+        Raises ConfigError if another listener has a port that a process needs. A process that is leaving the
+        cluster gets any free port instead."""
         bound, advertised = [], []
         for listener, entries in self._bound.items():
             if 1 < len(entries) <= index and not is_leaving:

@@ -18,7 +18,7 @@ from millstream.broker.tools.processes.moves import Moves, remove_remains
 from millstream.broker.tools.processes.plan import LOOPBACK, former_processes, plan_processes, process_count
 from millstream.broker.tools.processes.supervisor import Supervisor
 
-# How long processes whose supervisor was killed may take to end.
+# How long a start waits for the processes of a killed supervisor to end and unlock their data directories.
 FORMER_END_S = 5.0
 FORMER_POLL_S = 0.05
 

@@ -4,9 +4,11 @@
                   ↓          ↓
                refused     failed → waits → loading
 
-A process that fails is started again, with a pause that grows. The others go on serving. One that refuses its start
-says why, and would refuse the next one, too: at the first start, the whole service then ends with the same exit status.
-Later it is tried `REFUSALS_MAX` times.
+A process that fails is started again, with a pause that grows. The others go on serving.
+
+A process "refuses" if it exits with an error before it serves clients, for example because of a wrong configuration.
+While the service is starting, the whole service then ends with the same exit status. Once the service has been ready,
+such a process gets up to `REFUSALS_MAX` attempts.
 
 Process 0 starts first, because the others of a new cluster need its controller, and it stops last. At the start of the
 service, no process changes its files before all have checked theirs: one of them may have those of a newer version.
@@ -36,10 +38,10 @@ NODE_PROGRAM = "millstream.broker.tools.cli.serve_process"
 
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 DIAGNOSTICS = signal.SIGUSR1
-# Exit codes of a node that refuses its start: a failure, and a wrong configuration.
+# Exit codes of a node that cannot start: 1 for a failure, 2 for a wrong configuration.
 REFUSED = (1, 2)
-# How often a process may refuse its start before it is given up. With the pauses, that takes about seven minutes, in
-# which a full disk may get space again.
+# The supervisor gives up on a process after this many failed starts. With the pauses between them, that takes about
+# seven minutes, in which a full disk may get space again.
 REFUSALS_MAX = 20
 # A process whose event loop hangs for this long is killed. It first writes its stacks to the log.
 HANGS_S = 60.0
@@ -105,14 +107,14 @@ class Supervisor:
             self._stop(0)
 
     def _end_at_once(self, number: signal.Signals) -> NoReturn:
-        """Like `kill -9`, and with the exit status that the signal alone has."""
+        """Kill all child processes, and end this process as if it had no handler for the signal `number`."""
         for member in self._members:
             if member.child is not None:
                 member.child.kill()
         self._moves.stop()
         signal.signal(number, signal.SIG_DFL)
         os.kill(os.getpid(), number)
-        os._exit(128 + number)  # process 1 of a container ignores the default action
+        os._exit(128 + number)  # reached as PID 1 of a container, which a signal without a handler does not end
 
     def _stop(self, status: int) -> None:
         self._is_stopping = True

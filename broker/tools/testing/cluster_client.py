@@ -225,7 +225,7 @@ def _all_know(client: Client, topic: str, nodes: Collection[int]) -> bool:
     """Whether the topic and its leaders are in the metadata of all these nodes."""
     from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
-    # The cluster's metadata has no address of a node that missed its heartbeats. It returns with its next heartbeat.
+    # A node that missed its heartbeats cannot be asked: the metadata omits its address until its next heartbeat.
     if not set(nodes) <= set(client.brokers()):
         return False
     request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)

@@ -20,7 +20,9 @@ class ClusterError(Exception):
 
 
 class HostProcess:
-    """Sends commands to the host. It exits, with all nodes, when this process exits for whatever reason."""
+    """Starts the host, the process that runs a test's nodes, and sends commands to it.
+
+    The host and all nodes exit when this process exits for whatever reason."""
 
     def __init__(
         self,
@@ -53,7 +55,7 @@ class HostProcess:
         )
 
     def send(self, **command: object) -> None:
-        """Send a command without waiting. Each one needs a call of `answer`."""
+        """Send a command without waiting. Call `answer` once for each command to get its result."""
         assert self._process.stdin is not None
         try:
             self._process.stdin.write(json.dumps(command).encode() + b"\n")
@@ -62,7 +64,7 @@ class HostProcess:
             raise self._ended() from None
 
     def answer(self) -> dict[str, Any]:
-        """Wait for the result of the oldest command without one. Raises ClusterError if it failed."""
+        """Wait for the result of the oldest unanswered command. Raises ClusterError if the command failed."""
         assert self._process.stdout is not None
         line = self._process.stdout.readline()
         if not line:
