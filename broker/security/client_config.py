@@ -71,7 +71,7 @@ def client_security(given: Mapping[str, str], origin: str) -> ClientSecurity:
 
 
 def tls_context(settings: Mapping[str, str]) -> ssl.SSLContext | None:
-    """A TLS context for other servers whose certificates come from the same authority.
+    """A TLS context for servers other than brokers, which trusts the same certificate authorities as `settings`.
 
     Returns None if the settings have no trust store. Raises ConfigError."""
     return _context("SSL", settings) if any(key.startswith("ssl.truststore.") for key in settings) else None
@@ -115,7 +115,7 @@ def portable_settings(path: str) -> dict[str, str]:
 
 
 def librdkafka_settings(path: str) -> dict[str, str]:
-    """The same settings for librdkafka, which reads certificates as PEM. Raises ConfigError."""
+    """The connection settings of a `client.properties` file, with librdkafka's keys. Raises ConfigError."""
     settings = client_settings(path)
     wanted = {"security.protocol": settings["security.protocol"]}
     if "ssl.truststore.location" in settings:

@@ -5,7 +5,7 @@
 - It refuses some certificates that OpenSSL accepts, and the names in others. Their users could not log in, and their
   expiry and renewal would not be checked.
 - Principals are compared with those in ACLs as text, so the subject must have exactly the form of Java's
-  `X500Principal.getName()`, which is based on RFC 2253. Its own form differs.
+  `X500Principal.getName()`, which is based on RFC 2253. `cryptography` formats it differently.
 - It does not know the encryption of keys in JKS stores.
 """
 
@@ -18,7 +18,8 @@ from datetime import datetime
 _VERSION_TAG, _EXTENSIONS_TAG = 0xA0, 0xA3
 _SHORT_TIME_TAG = 0x17
 _ALTERNATIVE_NAMES, _HOST_NAME_TAG = "2.5.29.17", 0x82
-# Object ids with a keyword in Java's form. Others are written as numbers, with the value in hexadecimal.
+# The keywords that Java writes for the attributes of a subject, by object id. Any other attribute is written as its
+# object id, with the value in hexadecimal.
 _KEYWORDS = {
     "2.5.4.3": "CN",
     "2.5.4.6": "C",

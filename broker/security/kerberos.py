@@ -19,7 +19,8 @@ from gssapi.exceptions import GSSError
 
 from millstream.broker.security.login import LoginFailed
 
-# The first byte is the security layer "none", the others are the size of its messages.
+# The message that chooses no SASL security layer (RFC 4752). The first byte means "none". The other three are the
+# maximum size of a protected message, here 0.
 _NO_LAYER = b"\x01\x00\x00\x00"
 # The ticket cache. It is kept in memory, and shared by the connections of a process, so that each ticket is requested
 # once.
@@ -143,7 +144,7 @@ def _principal(name: str) -> Any:
 
 
 def describe(error: GSSError) -> str:
-    """The reason without numbers, such as "Clock skew too great"."""
+    """The text of a Kerberos error without its status codes, such as "Clock skew too great"."""
     details = error.get_all_statuses(error.min_code, False) if error.min_code else []
     known = [text for text in details if not text.startswith("Unknown code")]
     return "; ".join(known or error.get_all_statuses(error.maj_code, True))

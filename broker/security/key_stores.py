@@ -1,6 +1,7 @@
 """Key and trust stores as Kafka users have them: PEM, PKCS12 and JKS. The format is recognized from the content.
 
-PEM may be in one line, as in an environment variable, with any text between the certificates. OpenSSL refuses both.
+PEM may be in one line, as in an environment variable, with any text between the certificates. OpenSSL refuses both, so
+`pem_text` rewrites such text.
 
 JKS, all numbers big-endian:
 
@@ -36,7 +37,7 @@ _PEM_HEADER = re.compile(r"Proc-Type: *4,ENCRYPTED|DEK-Info: *[\w-]+,[0-9A-Fa-f]
 
 
 class StoreError(Exception):
-    """A store cannot be read. The message says why, without a path or password."""
+    """A key or trust store cannot be read. The message says why, without a path or password."""
 
 
 @dataclass(frozen=True, slots=True)

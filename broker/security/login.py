@@ -40,7 +40,7 @@ class ServerExchange(Protocol):
     blocks: bool
     user: str
     is_complete: bool
-    # After this time the client must log in again. 0 means no limit of its own.
+    # How long the login is valid before the client must log in again. 0 if the mechanism sets no limit.
     session_ms_max: int
     # Whether the client logs in with a delegation token.
     uses_token: bool
@@ -86,7 +86,9 @@ def next_login_request(login: ClientExchange, response: Response | None = None) 
 
 
 class PlainServer:
-    """The client sends one token: authorization id, user and password, separated by zero bytes."""
+    """The server's side of a PLAIN login.
+
+    The client sends one token: authorization id, user and password, separated by zero bytes."""
 
     mechanism = "PLAIN"
     blocks = False

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from jwt import PyJWK
 
 # The accepted signature algorithms, by the type of the key, or by the curve of an elliptic key. All of them sign with a
-# private key. With HMAC, the public key would be the secret.
+# private key. HMAC is not accepted: its secret would be the public key, so anybody could forge a token.
 _ALGORITHMS_OF = {
     "RSA": ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     "P-256": ("ES256",),
@@ -38,7 +38,7 @@ MESSAGE_BYTES_MAX = 64 * 1024
 _FIRST = re.compile(r"n,(?:a=([^,]*))?,\x01(?:[A-Za-z]+=[^\x01]*\x01)*\x01")
 _TOKEN = re.compile(r"\x01auth=(?i:bearer) +([A-Za-z0-9\-_.~+/=]+)\x01")
 _FAILURE = '{"status":"invalid_token"}'
-# A token may leave out the id of its key. Then this many keys are tried.
+# The most public keys that are tried on a token that does not name its signing key.
 KEYS_TRIED_MAX = 16
 VALID_MS_MAX = 2**62
 

@@ -26,14 +26,14 @@ from math import inf
 
 import msgspec
 
-# The name of a default entity. Kafka's protocol has null there.
+# The name that stands for the default user, client id or IP address of a quota. Kafka's protocol uses null.
 DEFAULT = ""
 
 # Kafka's `quota.window.num` and `quota.window.size.seconds`: ten complete samples, and the current one.
 SAMPLES = 11
 SAMPLE_MS = 1000
 WINDOW_S = SAMPLES - 1
-# The longest throttle time. Only a client that exceeds its quota hundreds of times would wait longer.
+# The longest throttle time. Only usage of hundreds of times the quota reaches it.
 THROTTLE_MS_MAX = 3_600_000
 
 
@@ -49,7 +49,7 @@ class QuotaKey(StrEnum):
 
 CLIENT_KEYS = frozenset(QuotaKey) - {QuotaKey.CONNECTION_CREATION_RATE}
 IP_KEYS = frozenset([QuotaKey.CONNECTION_CREATION_RATE])
-# Only these may be fractions.
+# The quotas whose values may be fractions. All others must be whole numbers.
 FRACTIONAL_KEYS = frozenset([QuotaKey.REQUEST_PERCENTAGE, QuotaKey.CONTROLLER_MUTATION_RATE])
 
 
@@ -62,7 +62,7 @@ class QuotaEntity(msgspec.Struct, frozen=True, array_like=True):
 
 
 Quotas = Mapping[QuotaEntity, Mapping[str, float]]
-# The client whose usage counts together: a user and a client id. None stands for all of them.
+# The (user, client id) whose connections share one quota. None means any user, or any client id.
 Payer = tuple[str | None, str | None]
 
 
@@ -123,7 +123,7 @@ class RateMeter:
         if not self._samples:
             return 0
         window_ms = now_ms - self._samples[0][0]
-        # Without this, the first request of a client would exceed every quota.
+        # Average over at least WINDOW_S seconds. Over a shorter time, a client's first request could exceed any quota.
         window_ms += max(WINDOW_S - window_ms // SAMPLE_MS, 0) * SAMPLE_MS
         return round(min(max(self._total * 1000 / limit - window_ms, 0), THROTTLE_MS_MAX))
 
@@ -145,7 +145,7 @@ class TokenBucket:
     __slots__ = ("_tokens", "_updated_ms")
 
     def __init__(self) -> None:
-        self._tokens = inf  # full, whatever the rate is
+        self._tokens = inf  # The bucket starts full: `_fill` lowers this to its capacity.
         self._updated_ms = 0
 
     def take(self, tokens: float, rate: float, now_ms: int) -> None:
@@ -158,7 +158,7 @@ class TokenBucket:
         return round(min(max(-self._tokens * 1000 / rate, 0), THROTTLE_MS_MAX))
 
     def is_idle(self, rate: float, now_ms: int) -> bool:
-        """Whether it is full."""
+        """Whether the bucket is full, as a new one would be."""
         self._fill(rate, now_ms)
         return self._tokens >= rate * SAMPLES
 

@@ -31,7 +31,8 @@ SCRAM_MECHANISMS = {"SCRAM-SHA-256": 1, "SCRAM-SHA-512": 2}
 _HASHES = {"SCRAM-SHA-256": "sha256", "SCRAM-SHA-512": "sha512"}
 
 ITERATIONS_MIN, ITERATIONS_MAX = 4096, 16384
-# A client refuses more: a hostile server could block it for minutes (CVE-2026-10143).
+# The most PBKDF2 iterations that a client accepts. With more, a hostile server could block it for minutes
+# (CVE-2026-10143).
 CLIENT_ITERATIONS_MAX = 100_000
 # Longer messages are refused, because reading them blocks the event loop. Names and nonces are much shorter.
 MESSAGE_BYTES_MAX = 8192
@@ -72,7 +73,7 @@ def credential_of(mechanism: str, salted_password: bytes, salt: bytes, iteration
 
 @dataclass(frozen=True, slots=True)
 class TokenLogin:
-    """Who logs in with a delegation token, and for how long at most."""
+    """The login that a delegation token allows: its SCRAM credential, its user, and how long it is valid."""
 
     credential: ScramCredential
     user: str
@@ -82,7 +83,7 @@ class TokenLogin:
 class ScramServer:
     """The server's side of one login.
 
-    `login_of_token` finds the login of a delegation token (KIP-48); the client then sends `tokenauth=true`.
+    If the client sends `tokenauth=true`, `login_of_token` looks up its delegation token (KIP-48).
     `credential_of_user` returns None for an unknown user. The exchange then continues with invented values until it
     fails, so that a client cannot find out which users exist. `secret` makes the salt the same in every attempt, and
     `iterations` should be those of most users.
@@ -282,7 +283,7 @@ def token_hmac(secret: str, token_id: str) -> bytes:
 
 
 class TokenLogins:
-    """The SCRAM credentials of the tokens in the metadata."""
+    """Derives and caches the SCRAM credentials of the cluster's delegation tokens."""
 
     def __init__(
         self, secret: str, tokens: Callable[[], Mapping[str, DelegationToken]], now_ms: Callable[[], int]

@@ -17,7 +17,7 @@ CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE---
 _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 # A value of ssl.cipher.suites that also accepts certificates with SHA-1 and short keys.
 WEAK_CERTIFICATES = "DEFAULT@SECLEVEL=0"
-# What is too weak, by OpenSSL's reason for refusing a certificate.
+# For each reason with which OpenSSL refuses a weak certificate: the weak part, in words for an error message.
 _TOO_WEAK = {
     "CA_MD_TOO_WEAK": "the certificate's signature (SHA-1 or MD5)",
     "CA_KEY_TOO_SMALL": "the key of the certificate authority",
@@ -27,7 +27,9 @@ _CLIENT_AUTH = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required
 
 
 def server_context(settings: SecuritySettings) -> tuple[ssl.SSLContext, bytes]:
-    """The context, and its certificate as DER. Raises ConfigError if a file cannot be read or has no certificate."""
+    """The TLS context of a listener, and its certificate as DER.
+
+    Raises ConfigError if a file cannot be read or has no certificate."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     _set_versions(context, settings)
     chain = _load_certificate(context, settings)
@@ -223,7 +225,8 @@ def _private_file(content: bytes) -> Iterator[str]:
 class UsedCertificate:
     """A certificate in the stores of a listener, and when it is valid.
 
-    `is_presented`: the node shows it to others, which refuse an invalid one. `location` names the store."""
+    `is_presented` is true if the node sends it in TLS handshakes, which fail if it is not valid. `location` names the
+    store."""
 
     subject: str
     location: str

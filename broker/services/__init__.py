@@ -57,7 +57,7 @@ class Services:
     # `share_coordinator` and `share_partitions` are functions, so that their packages are imported at the first call.
     share_coordinator: Callable[[], ShareCoordinator]
     share_partitions: Callable[[], SharePartitionManager]
-    # None until the first member of a share group reads from this node.
+    # Like `share_partitions`, but does not create the manager: returns None if it does not exist yet.
     share_partitions_in_use: Callable[[], SharePartitionManager | None]
     # Opens a connection to the node with this id, for the given client id.
     connect: Callable[[int, str], PeerConnection]
@@ -77,12 +77,12 @@ class Services:
     quotas: ClientQuotas
     health: NodeHealth
     log_checks: LogChecks
-    # None if everybody may do everything.
+    # Checks requests against the ACLs. None if no authorizer is configured.
     authorizer: Authorizer | None = None
     # Carries out a command of client/mirrors.py, and returns the result as JSON. Its package is imported when it is
     # needed. Raises KafkaError.
     mirrors: Callable[[bytes], Awaitable[bytes]] = _no_mirrors
-    # None unless remote.log.storage.system.enable is set.
+    # Tiered storage. None unless remote.log.storage.system.enable is set.
     tiering: TieredStorage | None = None
     # How this node logs in to the inter-broker listeners of its cluster.
     security_between_brokers: Callable[[], ClientSecurity] = ClientSecurity

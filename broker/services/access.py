@@ -78,7 +78,9 @@ def check(services: Services, context: RequestContext, permission: Permission, n
 
 
 def require(services: Services, context: RequestContext, permission: Permission, name: str = CLUSTER_NAME) -> None:
-    """Raises KafkaError if the sender may not do this. If the handler does not catch it, the whole request fails."""
+    """Raise KafkaError unless the sender has `permission` for the resource `name`.
+
+    If the handler does not catch it, the whole request fails."""
     code = check(services, context, permission, name)
     if code is not ErrorCode.NONE:
         resource = permission.resource.name.lower().replace("_", " ")
@@ -88,7 +90,7 @@ def require(services: Services, context: RequestContext, permission: Permission,
 
 
 def _how_to_grant(services: Services, context: RequestContext, permission: Permission, name: str) -> str:
-    """The command that an administrator can use. Empty if the permission cannot be granted with it."""
+    """A hint for an error message: the command that grants the permission. Empty if no command can."""
     option = _OPTIONS.get(permission.resource)
     if services.authorizer is None or option is None:
         return ""
@@ -99,7 +101,9 @@ def _how_to_grant(services: Services, context: RequestContext, permission: Permi
 
 
 def require_for_any(services: Services, context: RequestContext, permission: Permission) -> None:
-    """Raises KafkaError CLUSTER_AUTHORIZATION_FAILED unless the sender may do this with some resource (KIP-679)."""
+    """Check that the sender has `permission` for at least one resource, or its alternative on the cluster (KIP-679).
+
+    Raises KafkaError CLUSTER_AUTHORIZATION_FAILED otherwise."""
     authorizer, session = services.authorizer, context.session
     if authorizer is None or session.is_internal:
         return
@@ -154,7 +158,7 @@ def authorized_operations(services: Services, context: RequestContext, resource:
 
 
 def authorized_cluster_operations(services: Services, context: RequestContext) -> int:
-    """As `authorized_operations`. As in Kafka, 0 without the permission to describe the cluster."""
+    """What the sender may do with the cluster, as a bit set. As in Kafka, 0 if it may not describe the cluster."""
     if not is_allowed(services, context, Permission(Resource.CLUSTER, Operation.DESCRIBE)):
         return 0
     return authorized_operations(services, context, Resource.CLUSTER, CLUSTER_NAME)

@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import MetadataImage
 
-# Answers about fewer partitions take a few milliseconds at most, and are not kept.
+# Responses are cached only for clusters with about this many partitions or more. Smaller ones are quick to build.
 PARTITIONS_MIN = 500
-# How many answers are kept. Clients differ in their listener, their version and their permissions.
+# How many responses are cached. Clients with another listener, API version or permissions need another response.
 ANSWERS_MAX = 8
 
 
@@ -37,7 +37,8 @@ class AllTopics:
     ) -> EncodedTopics:
         """Return the cached Metadata response for `key()`, or build and cache one with `make`.
 
-        `key` returns everything that the answer depends on, which `make` reads in its first step."""
+        `key` returns everything that the response depends on. `make` must read that state before it first yields, so
+        that the response matches its key."""
         found = self._answers.get(key())
         if found is None:
             async with self._making:
@@ -47,7 +48,8 @@ class AllTopics:
     def _find_or_make(
         self, key: Callable[[], Hashable], make: Callable[[], Steps[EncodedTopics]]
     ) -> Steps[EncodedTopics]:
-        # While this request waited, another one may have made its answer, and the metadata may have changed.
+        # Check the cache again: during the wait for the lock, another request may have built the response, or the
+        # metadata may have changed.
         current = key()
         found = self._answers.get(current)
         if found is None:

@@ -45,7 +45,7 @@ async def answer(api: Api, services: Services, context: RequestContext, request:
 class LazyHandler:
     """Loads the handler of an API at its first request. Can be used as the `handle` of an `Api`.
 
-    Its module and what it imports can take tens of milliseconds to load. A thread does this, so that other clients are
+    Importing the handler's module can take tens of milliseconds. A thread imports it, so that other clients are
     served meanwhile. The next request of the same connection waits, as for any other response."""
 
     def __init__(self, import_handler: Callable[[], Handle]) -> None:
@@ -95,7 +95,8 @@ def forwarded(handle: Handle, response_type: type[Message]) -> Handle:
 def for_logged_in(handle: Handle) -> Handle:
     """A handler that refuses clients that may not use delegation tokens.
 
-    Put it around `forwarded`: the controller would not know how the client has logged in."""
+    Apply it outside of `forwarded`, so that the check runs on the node that the client is connected to. The controller
+    does not know how the client has logged in."""
 
     async def refuse_or_handle(services: Services, context: RequestContext, request: Request) -> object:
         if not context.session.may_use_tokens:

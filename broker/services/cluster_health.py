@@ -51,7 +51,7 @@ async def everything_wrong(services: Services, context: RequestContext, slices: 
 
 
 def visible_to(services: Services, context: RequestContext, findings: list[Finding]) -> list[Finding]:
-    """The findings of nodes, which name only the topics that the sender may see."""
+    """Return `findings` without the names of the topics that the sender may not describe."""
     return [naming_only(each, partial(is_allowed, services, context, DESCRIBE_TOPIC)) for each in findings]
 
 

@@ -58,7 +58,7 @@ class Kind:
     # How error messages refer to the name of such a resource, for example "group id". Empty if a request may omit the
     # name to mean all resources of this kind.
     identifier: str
-    # The type of ACL resource whose permissions decide about the settings.
+    # The type of ACL resource on which a client needs permission to describe or alter these settings.
     owner: AclResource
     names: Callable[[MetadataImage], Iterable[str]]
     describe: Callable[[BrokerConfig, Mapping[str, str]], Sequence[DescribedConfig]]
@@ -71,7 +71,7 @@ def _nodes(image: MetadataImage) -> list[str]:
 
 
 def _with_settings(kind: ResourceType) -> Callable[[MetadataImage], list[str]]:
-    """A function that lists the resources of a kind that only exist while they have settings."""
+    """A function that lists the resources of `kind` that have stored settings. Such resources exist only as those."""
     return lambda image: sorted(name for each, name in image.configs if each == kind)
 
 
@@ -127,8 +127,8 @@ def describe_resource(services: Services, resource_type: int, name: str) -> Sequ
 def find_kind(services: Services, context: RequestContext, operation: Operation, resource_type: int, name: str) -> Kind:
     """The kind of the resource that a request names.
 
-    Raises KafkaError if the sender may not do this with the settings of the resource, if the resource does not exist,
-    or if another node has to do it."""
+    Raises KafkaError if the sender has no permission for `operation`, if the resource does not exist,
+    or if the request must be sent to another node."""
     kind = KINDS.get(resource_type)
     if kind is None or kind.owner is AclResource.CLUSTER:
         require(services, context, Permission(AclResource.CLUSTER, operation))

@@ -32,7 +32,7 @@ logger = logging.getLogger(__name__)
 
 # Passwords checked at the same time. Each check takes milliseconds of CPU time, so further ones wait.
 CHECKS_MAX = 2
-# Hashes of correct passwords, so that not every request needs a slow check.
+# How many hashes of correct passwords are cached, so that not every request needs a slow check.
 REMEMBERED_MAX = 100
 FAILURE_DELAY_S = 0.5
 

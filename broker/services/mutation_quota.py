@@ -18,7 +18,9 @@ T = TypeVar("T")
 
 
 class Mutations:
-    """The changes of one request. `throttle_time_ms` is for its response."""
+    """Charges the partitions that one request creates or deletes to the client's `controller_mutation_rate` quota.
+
+    `throttle_time_ms` is the throttle time to put into the response."""
 
     def __init__(self, services: Services, context: RequestContext, *, strict_since: int = 0) -> None:
         """Versions before `strict_since` do not know THROTTLING_QUOTA_EXCEEDED.
@@ -51,7 +53,7 @@ class Mutations:
         return accepted, refused
 
     def split_missing(self, names: Sequence[str]) -> Steps[tuple[Sequence[str], list[tuple[str, KafkaError]]]]:
-        """Like `split`, for topics to create automatically.
+        """Charge the quota for topics to create automatically. Returns the accepted names, and the refused ones.
 
         Only the controller charges the quota for them, so other nodes accept all names."""
         if not self._is_controller:

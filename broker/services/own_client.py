@@ -1,4 +1,4 @@
-"""A blocking client with which a node uses its own cluster. It logs in as to other nodes."""
+"""A blocking client with which a node uses its own cluster. It uses the node's inter-broker login."""
 
 from __future__ import annotations
 

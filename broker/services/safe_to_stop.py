@@ -2,7 +2,7 @@
 
 All nodes of one machine (`broker.machine`) stop together, so the answer is for all of them.
 
-It may not in these cases:
+The node must not stop in these cases:
 
 - the node does not serve clients, so nobody can say how the cluster would do without it
 - no controller confirms that the metadata of this node is current
@@ -46,7 +46,7 @@ async def why_not_safe_to_stop(services: Services) -> str:
 
 
 def nodes_that_stop_with(node_id: int, image: MetadataImage) -> frozenset[int]:
-    """This node, and the others on its machine."""
+    """The ids of node `node_id` and of all other nodes on its machine."""
     machines = image.machines_of([node_id])
     return frozenset({node_id, *(each.node_id for each in image.brokers.values() if each.machine_key in machines)})
 

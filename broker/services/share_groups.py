@@ -36,14 +36,16 @@ def share_groups(services: Services) -> ShareGroups:
 
 
 def share_partitions(services: Services) -> SharePartitionManager:
-    """The share partitions of this node. Raises KafkaError while share groups are switched off."""
+    """The manager of this node's share partitions. Raises KafkaError while share groups are switched off."""
     if refused := refusal(services):
         raise refused
     return services.share_partitions()
 
 
 class ShareSender:
-    """The sender of ShareFetch and ShareAcknowledge. Implements `share_partitions.sessions.Sender`."""
+    """The client that sent a ShareFetch or ShareAcknowledge request, with its API version and its permissions.
+
+    Implements `share_partitions.sessions.Sender`."""
 
     def __init__(self, services: Services, context: RequestContext) -> None:
         self._services = services

@@ -23,8 +23,8 @@ logger = logging.getLogger(__name__)
 RETRIES_S = (0.01, 0.02, 0.05, 0.1, 0.2, 0.3, 0.5, 0.8, 1.0, 1.0, 1.0)
 # A request times out this much later than the coordinator's wait for its commit (share.coordinator.write.timeout.ms).
 RESPONSE_MARGIN_MS = 5_000
-# Connections to each node for each API. A broker serves one request of a connection at a time, and each waits for a
-# commit.
+# The number of connections to each node for each API. Several are needed, because a broker serves one request of a
+# connection at a time, and each request waits for a commit.
 CONNECTIONS = 8
 # Share partitions whose coordinators are looked up in one event-loop iteration.
 PARTITIONS_PER_STEP = 200

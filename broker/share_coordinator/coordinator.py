@@ -27,7 +27,8 @@ from millstream.protocol.messages import share_group_state as messages
 
 logger = logging.getLogger(__name__)
 
-# A request is split into decisions of at most about this size, because each one runs without yielding the event loop.
+# A decision is one call into a shard, which checks its state and adds records to its log. It runs without yielding the
+# event loop, so a request is split into decisions of at most about this size.
 PARTITIONS_PER_DECISION = 50
 STATE_BATCHES_PER_DECISION = 200
 # How many decisions of one request may wait for their commit at the same time, so that they can share a group commit.
@@ -219,7 +220,7 @@ class ShareCoordinator:
         return results
 
     def _plan(self, requested: Sequence[tuple[SharePartitionId, Any]], results: list[Any]) -> Steps[list[_Planned]]:
-        """Divide a request into decisions.
+        """Divide a request into decisions: small groups of share partitions that one shard handles in one call.
 
         If a share partition is named again, its later results are errors: a decision cannot change it twice."""
         decisions: list[_Planned] = []

@@ -140,7 +140,7 @@ def _snapshot_value(state: ShareState, batches: list[share_group_state.StateBatc
 
 
 def decode_record(key: bytes, value: bytes | None) -> ShareRecord | None:
-    """Returns None for unknown record types. Raises ProtocolError."""
+    """Decode a record of `__share_group_state`. Returns None for unknown types. Raises ProtocolError."""
     decoded = KEYS.decode(key)
     if decoded is None:
         return None

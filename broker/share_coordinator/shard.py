@@ -5,7 +5,7 @@ the complete state follows. Records before the oldest snapshot in use are not ne
 partitions that do not change get a new snapshot now and then, because otherwise their old one would keep the log long.
 
 The snapshot of a long state is encoded in slices, while the state changes. An update in the same batch of the log
-repeats these changes. Each has the same result when it is replayed twice.
+repeats these changes. The snapshot may have some of them already, but replaying a change twice does no harm.
 """
 
 from __future__ import annotations
@@ -117,8 +117,8 @@ class ShareStateShard:
         self._next_offset = offset + 1
         stored = self._stored.get(record.partition)
         if isinstance(record, ShareUpdate):
-            # Ignore an update without a state. The start of the log may have updates whose snapshot was pruned, and a
-            # later snapshot or deletion replaces them.
+            # Ignore an update if no snapshot came before it. Its snapshot was pruned from the start of the log, and a
+            # later snapshot or deletion replaces the update.
             if stored is not None:
                 stored.state = _updated(stored.state, record)
                 stored.batches.add(record.batches, record.start_offset)

@@ -35,7 +35,7 @@ class StateBatches:
     """Sorted, disjoint batches. `add` joins neighbours with equal state and count."""
 
     def __init__(self, batches: Iterable[StateBatch] = ()) -> None:
-        """`batches` are sorted and disjoint."""
+        """The initial `batches` must be sorted and must not overlap."""
         self._by_first_offset: SortedDict[int, StateBatch] = SortedDict({each.first_offset: each for each in batches})
 
     def __len__(self) -> int:

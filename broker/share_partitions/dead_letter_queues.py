@@ -44,7 +44,7 @@ _TRANSIENT = frozenset(
 
 
 class NotWritten(Exception):
-    """Why dead letters could not be written. `is_transient` if this usually ends by itself."""
+    """Dead letters could not be written. `is_transient` is true if the cause usually goes away by itself."""
 
     def __init__(self, reason: str, *, is_transient: bool = False) -> None:
         super().__init__(reason)

@@ -73,7 +73,7 @@ class WaitingLetters:
 
 @dataclass(frozen=True, slots=True)
 class _Originals:
-    """The records of one batch by offset. `end` is exclusive."""
+    """One batch of the source topic, from which dead letters are copied: its records by offset. `end` is exclusive."""
 
     start: int = 0
     end: int = 0

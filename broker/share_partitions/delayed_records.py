@@ -128,7 +128,7 @@ class DelayedRecords:
         return lost
 
     def drop_delayed_before(self, offset: int) -> list[Span]:
-        """The log now begins at `offset`. Returns the delayed records that are lost."""
+        """Remove and return the delayed records before `offset`, the new start of the log."""
         if not self._firsts or self._firsts[0] >= offset:
             return []
         lost = []

@@ -32,14 +32,15 @@ logger = logging.getLogger(__name__)
 CHECK_S = 1.0
 # The pause before a partition is checked again, if its deleted jobs could not all be given up.
 RETRY_MS = 5_000
-# A group is forgotten when no reminder has named it for so long: it was deleted, or the partition has another leader.
+# How long a share partition is watched after the share coordinator last asked for it. The coordinator stops asking when
+# the group is deleted, or the partition has another leader.
 WATCHED_MS = 120_000
 # How long `check_now` waits for deleted jobs to be given up.
 WAIT_S = 0.5
 
 
 class _Deletions(NamedTuple):
-    """A summary of a log that changes when the log may have lost records."""
+    """The values of a log that show deletions: if one of them changes, the log may have lost records."""
 
     leader_epoch: int
     compaction_count: int

@@ -117,7 +117,9 @@ class DeliveryDelays:
         self._records.check_again()
 
     def update(self, config: GroupConfig) -> None:
-        """Free the jobs that are due, and start reading more due times. Raises the error of the previous read."""
+        """Free the jobs that are due, and start reading more due times.
+
+        If the last background read of due times has failed, this raises its error."""
         self.drop_deleted(config)
         if config.share_delivery_delay_ms != self._config.share_delivery_delay_ms:
             self._records.check_again()
@@ -291,7 +293,7 @@ class DeliveryDelays:
         Returns whether members can acquire more. The batches in `hidden` have no jobs, because they are aborted."""
         has_due = False
         for position, header in iterate_batches(data):
-            # After a compaction or a change of the rule, earlier records are unchecked again.
+            # After a compaction or a change of the group's delay, earlier due times must be read again.
             while (offset := self._records.next_unchecked) is not None and start_offset <= offset < header.next_offset:
                 config = self._config
                 earlier_ms = skipped_ms(self._skipped, header.max_timestamp) if self._skipped else 0

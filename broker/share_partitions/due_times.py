@@ -6,8 +6,8 @@
 | `deliver-after` | time after the record's timestamp, as decimal text: ms, or with the unit ms, s, m, h or d |
 | `retry_topic-backoff-timestamp` | Unix time in ms, as Spring Kafka writes it: a big-endian number of up to 8 bytes |
 
-If there are several, the last one that can be read counts. A record with only unreadable ones is reported. A header
-with a null value counts as missing.
+If a record has several of these headers, the last readable one counts. If none is readable, the record becomes a dead
+letter, or only causes a warning if the group has no dead letter queue. A header with a null value counts as missing.
 """
 
 from __future__ import annotations

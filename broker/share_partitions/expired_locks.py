@@ -1,7 +1,7 @@
 """Locks that have expired lately, in the partitions that this broker leads. Their jobs may have run twice.
 
-They are kept when the workers stop, but not stored. They are forgotten after `SHOWN_MS` without another one, or when
-somebody changes one of the two settings that prevent them.
+The entries are only in memory, and stay when the members leave. An entry is dropped after `SHOWN_MS` without another
+expiry, or when somebody changes share.member.max.record.locks or share.record.lock.duration.ms.
 """
 
 from __future__ import annotations

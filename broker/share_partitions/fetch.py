@@ -41,12 +41,14 @@ DAMAGE_WAIT_MS = 1000
 
 class FetchSender(Sender, Protocol):
     def complete(self, response: ShareFetchResponse, record_bytes: int) -> None:
-        """Add the current leaders and the throttle time to the response."""
+        """Finish a response: add its throttle time, and the current leaders of partitions."""
         ...
 
 
 class FetchCall:
-    """Collects the response. `acknowledged` has the results of the acknowledgements in the same request."""
+    """Reads the records for one ShareFetch request, and builds its response.
+
+    `acknowledged` has the results of the acknowledgements in the same request."""
 
     def __init__(
         self,
@@ -139,7 +141,9 @@ class FetchCall:
             self._partitions.member_limits.filled(session.group_id, session.member_id, held_max, now_ms)
 
     def _apply_member_limit(self) -> Steps[int | None]:
-        """Lower `_limits` to the member's limit. Returns how many records it can hold after this read, or None.
+        """Lower `_limits` so that the member does not exceed its limit of locked records.
+
+        Returns how many records the member can hold after this read, or None if it has no limit.
 
         The limit is computed again before each read, because locks can expire while the request waits."""
         group_id, member_id, members = self._session.group_id, self._session.member_id, self._partitions.member_limits
@@ -269,7 +273,7 @@ class WaitingFetch(Deferred):
         self._end()
 
     def abandon(self) -> None:
-        """The client has disconnected."""
+        """Stop waiting and send no response, because the client has disconnected."""
         if not self.resolved:
             self._stop_waiting()
             self.resolve(None)

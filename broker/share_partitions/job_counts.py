@@ -1,7 +1,8 @@
 """Counts the jobs of a share group on request, whether or not the group has members.
 
-`DeliveryDelays` reads due times only while members fetch, and only as far as they need. This module reads the others,
-and changes no state. It remembers what it has read for a while, because a page of the console asks again and again.
+`DeliveryDelays` reads due times only while members fetch, and only as far as they need. This module reads the remaining
+due times, and changes no state. It remembers what it has read for a while, because a page of the console asks again and
+again.
 """
 
 from __future__ import annotations
@@ -34,12 +35,12 @@ from millstream.wal import StorageError
 READ_MS = 1000
 # How many times one partition's log is read for due times before its job count is updated.
 READS_AT_ONCE = 8
-# How long due times are kept after the last request.
+# How long the due times that were read stay cached after the last request to count jobs.
 KEPT_MS = 300_000
 
 
 class JobCounter:
-    """Counts the jobs of share groups. `find` returns a share partition that is loaded for members."""
+    """Counts the jobs of share groups. `find` returns a share partition if it is loaded on this node, or None."""
 
     def __init__(
         self,
@@ -200,7 +201,9 @@ class _DueTimes:
     async def read(
         self, missing: Sequence[Span], config: GroupConfig, skipped: Sequence[SkippedTime], now_ms: int
     ) -> None:
-        """Read the first due times in `missing`. Raises KafkaError and StorageError."""
+        """Read due times for the offsets in `missing` into the cache, with at most READS_AT_ONCE reads of the log.
+
+        Raises KafkaError and StorageError."""
         for _ in range(READS_AT_ONCE):
             last = await self._read_once(missing, config, skipped, now_ms)
             missing = missing[bisect_left(missing, last + 1, key=lambda span: span.last) :]
@@ -233,7 +236,7 @@ class _DueTimes:
 def _find(
     data: bytes | memoryview, hidden: set[Span], delay_ms: int, skipped: Sequence[SkippedTime], now_ms: int
 ) -> tuple[list[Delayed], int]:
-    """The jobs that are not due, and the last offset of the batches. Those in `hidden` are aborted."""
+    """Return the jobs in `data` that are not due, and its last offset. Skips the aborted batches in `hidden`."""
     delayed, last = [], -1
     for position, header in iterate_batches(data):
         last = header.last_offset

@@ -1,6 +1,6 @@
 """Reads the records of a share partition from the log, or from object storage (KIP-405).
 
-The group must not get all that is in the log: `scan` finds what is hidden from it.
+`scan` finds the offsets that must not be delivered, such as transaction markers and aborted records.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from millstream.protocol.records import (
 
 # The size of one read. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
-# The most bytes that one batch may decompress to here. For the limits of Produce, see handlers/produce.
+# The most bytes that one batch may decompress to when it is read for a share group. Produce has its own limits.
 UNPACKED_BYTES_MAX = 256 * 1024 * 1024
 # The timestamp of records that a producer wrote without one. It also stands for no limit.
 NO_TIMESTAMP = -1
@@ -152,7 +152,8 @@ class RemoteReads:
 
     A share fetch takes what is on the disk at once, and cannot wait for object storage.
 
-    So `take` only begins a read. `on_read` is called when it has ended, and the next `take` returns its result."""
+    So the first `take` only starts a read. `on_read` is called when the read ends. The next `take` returns its
+    result."""
 
     def __init__(
         self,
@@ -173,7 +174,7 @@ class RemoteReads:
         return self._records.covers(self._partition, offset)
 
     def take(self, offset: int, isolation: IsolationLevel) -> RemoteBatches | None:
-        """Returns the batches from `offset` on. None if they are not here yet.
+        """Return the batches from `offset` on if they have arrived. Otherwise, read in the background and return None.
 
         Raises KafkaError if they could not be read. The next call tries again."""
         reading = self._reading
@@ -195,7 +196,7 @@ class RemoteReads:
 
     def _ended(self, reading: asyncio.Task[RemoteBatches]) -> None:
         if not reading.cancelled():
-            reading.exception()  # `take` raises it. Without this, asyncio would log it if nobody asks again.
+            reading.exception()  # Mark any error as retrieved, so that asyncio does not log it. `take` raises it.
             self._on_read()
 
     def search(self, timestamp: int) -> asyncio.Future[TimestampOffset | None]:
@@ -228,7 +229,7 @@ class Scan:
     expired: list[Span] = field(default_factory=list)
 
     def index_of(self, offset: int) -> int:
-        """The batch with `offset`, or the next one."""
+        """The index in `batches` of the batch that contains `offset`, or else of the next batch."""
         return bisect_left(self.batches, offset, key=lambda batch: batch.last)
 
     def bytes_of(self, acquired: Iterable[Acquired]) -> bytes | memoryview:

@@ -53,7 +53,7 @@ class SharePartitionManager:
         queues: DeadLetterQueues,
         remote_records: RemoteRecords | None = None,
     ) -> None:
-        """`config_of` returns the settings of a group."""
+        """Create the manager. `config_of(group id)` returns the settings of a share group."""
         self._share_partitions = SharePartitionTable(
             states, config_of, clock=clock, loop=loop, slices=slices, queues=queues, remote_records=remote_records
         )
@@ -135,7 +135,7 @@ class SharePartitionManager:
     async def count_jobs(
         self, group_id: str, partitions: Collection[TopicIdPartition]
     ) -> Mapping[SharePartitionId, Jobs]:
-        """Like `jobs`, but also counts the jobs that no fetch has reached yet. It takes up to 1.5 seconds."""
+        """Count a group's jobs in `partitions`, including those that no fetch has reached. Takes up to 1.5 seconds."""
         table = self._share_partitions
         self.deletions.watch(group_id, partitions)
         await self.deletions.check_now(group_id)
@@ -207,7 +207,7 @@ class SharePartitionManager:
     async def acknowledge(
         self, sender: Sender, request: ShareAcknowledgeRequest
     ) -> tuple[Mapping[TopicIdPartition, Outcome], int]:
-        """Returns the result for each partition, and the duration of a lock in ms."""
+        """Handle ShareAcknowledge. Returns the result for each partition, and the duration of a lock in ms."""
         group_id, member_id = check_names(request.group_id, request.member_id)
         session = self._members.sessions.resume(group_id, member_id, request.share_session_epoch)
         _, acknowledgements = await self._slices.run(_named_partitions(request))

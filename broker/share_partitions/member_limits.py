@@ -76,7 +76,9 @@ class MemberLimits:
         self._lowered[group_id, member_id] = _Lowered(records, has_expired=True)
 
     def filled(self, group_id: str, member_id: str, count: int, now_ms: int) -> None:
-        """Note when a fetch gave the member all the records that it asked for or may hold. It now holds `count`."""
+        """Remember when a fetch gave the member all the records that it asked for or may hold.
+
+        It now holds `count` records. `emptied` uses both values to measure how fast the member works."""
         if (lowered := self._lowered.get((group_id, member_id))) is not None:
             lowered.filled = now_ms, count
 

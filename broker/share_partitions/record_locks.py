@@ -104,7 +104,7 @@ class DelayedJobs(Protocol):
 class Change:
     """A change of the state that is being stored. All its records are in `span`. `batches` is what to store.
 
-    `dead` are those that become dead letters when the change is complete. `now_ms` is the time of the request."""
+    `dead` are the records that become dead letters when the change is complete. `now_ms` is the time of the request."""
 
     span: Span
     config: GroupConfig
@@ -114,7 +114,9 @@ class Change:
 
 
 class RecordLocks:
-    """Records before `start_offset` are finished, and those from `end_offset` on have no state yet.
+    """The delivery state and the locks of the records of one share partition.
+
+    Records before `start_offset` are finished, and those from `end_offset` on have no state yet.
 
     `batches` is the stored state. It has no acquired records. The methods get the settings of the group each time,
     because they can change."""
@@ -328,7 +330,7 @@ class RecordLocks:
         self._ranges.join(span)
 
     def complete(self, change: Change) -> None:
-        """Called when the coordinator has stored `change`."""
+        """Give the records of `change` their new state, after the share coordinator has stored it."""
         for records in self._changing(change):
             is_released = records.next_state is RecordState.AVAILABLE
             deadline_ms = (
@@ -409,7 +411,7 @@ class RecordLocks:
         self._move_start()
         return merge(changed)
 
-    # --- the borders -------------------------------------------------------------------------------------------
+    # --- start and end offsets ---------------------------------------------------------------------------------
 
     def drop_before(self, offset: int) -> tuple[StateBatch, ...]:
         """Archive the available records before `offset`, the new log start. ACQUIRED and ARCHIVING ones are kept.
@@ -436,7 +438,7 @@ class RecordLocks:
         return any(each.state is RecordState.ACQUIRED for each in self._ranges.within(Span(0, offset - 1)))
 
     def _extend_to(self, end_offset: int) -> None:
-        """Make the new records before `end_offset` available.
+        """Raise `self.end_offset` to `end_offset`, and make the records in between available.
 
         If the group delays jobs, the caller must first call `add_new`, so that no job becomes available early."""
         if end_offset > self.end_offset:
@@ -452,7 +454,7 @@ class RecordLocks:
     # --- delayed jobs ------------------------------------------------------------------------------------------
 
     def take_untouched(self) -> list[Span]:
-        """Remove the records that were never delivered, because some may not be due yet."""
+        """Remove and return the free records that were never delivered, so that their due times can be read first."""
         untouched = [each for each in self._ranges if each.is_free and not each.delivery_count]
         for records in untouched:
             self._ranges.remove(records)
@@ -475,7 +477,9 @@ class RecordLocks:
             self.end_offset = end_offset
 
     def room(self, config: GroupConfig) -> int:
-        """How many more records fit under the limit of locks. Delayed ones do not count, so others overtake them."""
+        """How many more records fit under `share.partition.max.record.locks`.
+
+        Delayed records do not count, so that they do not block later records that are due."""
         return max(0, config.share_partition_max_record_locks - self._ranges.unfinished_count)
 
     def add_due(self, spans: Iterable[Span]) -> None:
@@ -506,7 +510,7 @@ def suspect_count(config: GroupConfig) -> int:
 
 
 def _add_acquired(acquired: list[Acquired], records: RecordRange) -> None:
-    """Neighbours with the same delivery count are returned as one range."""
+    """Append `records` to `acquired`. Extends the last range if it is adjacent and has the same delivery count."""
     before = acquired[-1] if acquired else None
     if before is not None and before[1:] == (records.first - 1, records.delivery_count):
         acquired[-1] = before._replace(last_offset=records.last)
@@ -542,7 +546,7 @@ def _state_batch(records: RecordRange, state: RecordState) -> StateBatch:
 
 
 def _by_type(acknowledgement: Acknowledgement) -> Iterator[tuple[Span, int]]:
-    """Divide an acknowledgement into ranges with one type."""
+    """Divide an acknowledgement into offset ranges that each have a single type, such as ACCEPT or RELEASE."""
     first_offset, last_offset, types = acknowledgement
     if len(types) == 1:
         yield Span(first_offset, last_offset), types[0]

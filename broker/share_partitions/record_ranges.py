@@ -83,7 +83,7 @@ class RecordRanges:
         # The number of records in all ranges, except those whose final state is being stored.
         self.unfinished_count = 0
         self._by_first: SortedDict[int, RecordRange] = SortedDict()
-        # No record before this offset is free.
+        # The search for a free record starts here, because no earlier record can be acquired.
         self._free_from = _NOWHERE
 
     def __iter__(self) -> Iterator[RecordRange]:
@@ -152,7 +152,7 @@ class RecordRanges:
         self._free_from = min(self._free_from, records.first)
 
     def split(self, offset: int) -> None:
-        """Let a range begin at `offset`, if there is one with this offset."""
+        """Split the range that contains `offset`, if any, so that a range begins at `offset`."""
         if offset in self._by_first:
             return
         place = self._by_first.bisect_left(offset)

@@ -33,25 +33,28 @@ PARTITIONS_AT_ONCE = 50
 # The result for one partition. None if it was successful.
 Outcome: TypeAlias = KafkaError | None
 Batches: TypeAlias = Sequence[share_fetch.AcknowledgementBatch]
-# The first version of both APIs in which members may renew locks.
+# The first version of ShareFetch and ShareAcknowledge in which members may renew locks.
 RENEW_MIN_VERSION = 2
 INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 EPOCH_MAX = 2**31 - 1
-# The maximum number of partitions in all sessions together. Clients can also name partitions that do not exist.
+# The maximum number of partitions in all sessions together. The size of the cluster is no limit, because clients can
+# name partitions that do not exist.
 PARTITIONS_MAX = 1_000_000
-# Sessions with at most so many partitions are not limited by PARTITIONS_MAX.
+# A session may always have this many partitions, even if all sessions together have reached PARTITIONS_MAX.
 PARTITIONS_FREE = 1000
 
 
 @dataclass(eq=False, slots=True)
 class ShareSession:
-    """The session of one member. `epoch` is that of the next request. `partitions` is used as an ordered set."""
+    """The share session of one member.
+
+    `epoch` is the session epoch that its next request must have. `partitions` is used as an ordered set."""
 
     group_id: str
     member_id: str
     partitions: dict[TopicIdPartition, None]
-    # The session ends with the connection that began it.
+    # The client connection that began this share session. The session ends when the connection closes.
     connection: Session
     epoch: int = 1
     has_ended: bool = False
@@ -84,10 +87,10 @@ class ShareSessions:
     def begin(
         self, group_id: str, member_id: str, partitions: Iterable[TopicIdPartition], connection: Session
     ) -> ShareSession:
-        """Replaces the member's former session. Raises SHARE_SESSION_LIMIT_REACHED.
+        """Begin a session, which replaces the member's former one. Raises SHARE_SESSION_LIMIT_REACHED.
 
         If the member has a new connection, the former session ends, although its connection may still seem to be
-        open. Otherwise the member keeps its records."""
+        open. On the same connection, the member keeps its records."""
         key = (group_id, member_id)
         former = self._sessions.get(key)
         if former is not None and former.connection is not connection:

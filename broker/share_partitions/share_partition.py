@@ -151,7 +151,8 @@ class SharePartition:
             on_idle=self._dead_letters_written,
             remote_records=remote_records,
         )
-        # No member reads here any more, but there are dead letters to write. The next member gets a new SharePartition.
+        # True if no member reads here any more, and this object stays open only to write its dead letters. The next
+        # member gets a new SharePartition.
         self.is_unused = False
 
     # --- loading and closing -----------------------------------------------------------------------------------
@@ -208,7 +209,9 @@ class SharePartition:
             self.close(error.code if isinstance(error, KafkaError) else ErrorCode.UNKNOWN_SERVER_ERROR)
 
     async def store_start(self) -> None:
-        """Store where the group begins. Otherwise, a failover or a deletion could skip records without a trace."""
+        """Store the start offset that was chosen for a new group.
+
+        Otherwise, it would be chosen again after a failover or a deletion, which could silently skip records."""
         code = await self._store(())
         if code is not ErrorCode.NONE:
             self.close(error_for_clients(code))
@@ -296,7 +299,8 @@ class SharePartition:
         if found.expired:
             expired = self._locks.expire_records(found.expired, found.batches, config)
             if expired:
-                # Stop here, because many more may be too old. Waiting fetches continue when this change is stored.
+                # Stop reading, because many more records may be too old. Waiting fetches resume once these are stored
+                # as given up.
                 self.stored.begin(self._give_up(expired))
                 return False
         acquired, archived = self._locks.acquire(
@@ -321,7 +325,7 @@ class SharePartition:
         limits.ranges -= len(acquired)
         # Records with many failed deliveries may crash their consumer, so no further records join them in the response.
         is_suspect = acquired[-1].delivery_count > suspect_count(config)
-        # If the last batch has more records, the next request gets them: a response must not have a batch twice.
+        # Stop if the last batch still has free records. Reading on would put that batch into the response twice.
         batch_end = found.batches[found.index_of(acquired[-1].last_offset)].last
         return not is_suspect and self._locks.next_offset > batch_end
 
@@ -369,7 +373,7 @@ class SharePartition:
         return Jobs(self.delayed_jobs_count, self._locks.in_work_count, self._locks.backoff_count, next_due_ms)
 
     async def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement]) -> None:
-        """Returns when the result is stored. Raises KafkaError if it is not valid, or cannot be stored."""
+        """Apply and store a member's acknowledgements. Raises KafkaError if they are not valid or cannot be stored."""
         self._check()
         config = self._config()
         if not config.share_renew_acknowledge_enable and any(RENEW in each.types for each in acknowledgements):
@@ -382,7 +386,7 @@ class SharePartition:
             # it would miss them.
             self._schedule_unlocking()
         if change.batches:
-            # Not cancelled with the request, because the change must be completed or undone.
+            # `shared` keeps the write running if the request is cancelled: the change must be completed or undone.
             code = await shared(self.stored.begin(self._apply(change)))
             if code is not ErrorCode.NONE:
                 raise KafkaError(error_for_clients(code), "the acknowledgement could not be stored")
@@ -405,7 +409,7 @@ class SharePartition:
         return code
 
     def release(self, member_id: str) -> None:
-        """The member is gone: others get its records at once."""
+        """Release the records of a member that is gone, so that other members can acquire them at once."""
         released = self._locks.release(member_id, self._config())
         if released:
             self.stored.begin(self._store_released(released))
@@ -438,7 +442,7 @@ class SharePartition:
             # Store the new start offset. No write has done so: one failed, or all deleted records were finished already
             # and needed none.
             await self.stored.begin(self._store(()))
-        # Failures are detected by counting failed writes. The stored start offset cannot show them, because it can stay
+        # Count failed writes to detect a failure. The stored start offset is no test: even after success, it can stay
         # before holes and before records that wait for their dead letter.
         return self.error is ErrorCode.NONE and self.stored.failed_write_count == failed_before and not is_in_work
 
@@ -496,7 +500,7 @@ class SharePartition:
             self._notify()
 
     def pass_time(self, ms: int) -> None:
-        """Let time pass for locks, backoffs and delays. Only tests need this."""
+        """For tests: make locks and backoffs end `ms` earlier, and read the due times of delayed jobs again."""
         self._locks.pass_time(ms)
         if self._delays is not None:
             self._delays.check_again()
@@ -519,7 +523,7 @@ class SharePartition:
         return code
 
     async def _store_change(self, batches: tuple[StateBatch, ...], reason: Reason) -> ErrorCode:
-        """Store a change that has taken effect already. `reason` is that of its dead letters."""
+        """Store a change that has taken effect already. Its ARCHIVING records get dead letters with `reason`."""
         code = await self._store(batches)
         if self.error is ErrorCode.NONE:
             self._dead_letters.add(dead_records(batches, reason), is_stored=code is ErrorCode.NONE)
@@ -546,7 +550,9 @@ class SharePartition:
         return code
 
     async def _find_dead(self, dead: Sequence[DeadRecords]) -> ErrorCode:
-        """Check that `dead` is ARCHIVING in the stored state. If not, the group was created again, so close."""
+        """Check that the records in `dead` are ARCHIVING in the stored state.
+
+        If they are not, the group was created again with a new state, so this share partition is closed."""
         code = await self.stored.find_dead(dead)
         if code in FENCED or code in WITHOUT_STATE:
             self.close(error_for_clients(code))
@@ -563,7 +569,7 @@ class SharePartition:
             self.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 
     def close_when_unused(self) -> None:
-        """No member reads here any more. Remaining dead letters are still written."""
+        """Close once the remaining dead letters are written. Called when no member reads here any more."""
         self.is_unused = True
         if self._dead_letters.is_idle:
             self.close(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -571,7 +577,7 @@ class SharePartition:
     # --- waiting -----------------------------------------------------------------------------------------------
 
     def subscribe(self, on_free: Callable[[SharePartition], None]) -> None:
-        """Call `on_free` when records may have become free, until `unsubscribe`."""
+        """Call `on_free` whenever there may be new records to acquire, until `unsubscribe`."""
         self._waiting[on_free] = None
 
     def unsubscribe(self, on_free: Callable[[SharePartition], None]) -> None:
