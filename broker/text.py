@@ -1,4 +1,4 @@
-"""Text for people: names and messages that a terminal or log only prints, and sizes.
+"""Text for people: escapes names and messages so that they are safe to print, and formats counts and sizes.
 
 Clients choose the names of groups, topics and clients, and servers the texts of their errors. Such text can contain
 escape sequences that change a terminal, line breaks that look like another row of a table, and invisible marks that

@@ -1,6 +1,6 @@
 """Times that people type, in milliseconds since 1970. Wrong units and forms are refused, not guessed.
 
-The functions raise ValueError. Its message is the end of a sentence that begins with the time.
+The functions raise ValueError. Its message has no subject ("is before 1970"): the caller puts the time before it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Time that a test lets pass for the records that exist, see `Cluster.pass_queue_time`."""
+"""Time that a test skips with `Cluster.pass_queue_time`, so that existing records count as older."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The state of a share partition at its share coordinator, as the leader of the partition reads and writes it."""
+"""Lets the leader of a partition read and write a share partition's state, which the share coordinator stores."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class StoredState:
         return summary.error is ErrorCode.NONE and (is_new or summary.state_epoch != self._epoch)
 
     async def write(self, batches: Sequence[StateBatch], locks: RecordLocks) -> ErrorCode:
-        """Store changed records, and the present start of `locks`."""
+        """Store the states of changed records, and the current start offset of `locks`."""
         identity = self._identity
         change = WriteShareGroupStateRequestPartitionData(
             partition=identity.index,
@@ -87,9 +87,10 @@ class StoredState:
         return code
 
     async def find_dead(self, dead: Sequence[DeadRecords]) -> ErrorCode:
-        """Check that these records are ARCHIVING in the stored state. Otherwise, it is the state of a new group.
+        """Check that these records are ARCHIVING in the stored state. Returns FENCED_STATE_EPOCH if they are not.
 
-        Without members, the group can be deleted and created again. Its new state can have the same epoch, so the
+        This detects a group that was deleted and created again while it had no members.
+        Its new state can have the same epoch. Without this check, the
         coordinator would accept the old start offset, and records before it would never be delivered."""
         identity = self._identity
         place = (identity.topic_id, identity.index)

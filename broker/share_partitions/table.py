@@ -26,7 +26,8 @@ from millstream.protocol.messages.share_group_state import ReadShareGroupStateRe
 
 # How many new share partitions store their start offset at the same time.
 PARTITIONS_AT_ONCE = 50
-# How many share partitions may store a release at once. A leaving member may hold records in thousands of them.
+# How many share partitions may write released records to the share coordinator at once.
+# A member that leaves may release records in thousands of share partitions.
 RELEASES_AT_ONCE = 50
 
 
@@ -74,7 +75,7 @@ class SharePartitionTable:
         return [each for identity, each in self._by_id.items() if identity.group_id == group_id]
 
     def waiting_letters(self) -> dict[SharePartitionId, WaitingLetters]:
-        """The dead letters that are not written yet."""
+        """The records of each share partition that still have to be written to a dead-letter topic."""
         waiting = {identity: each.waiting_letters for identity, each in self._by_id.items()}
         return {identity: letters for identity, letters in waiting.items() if letters.count}
 
@@ -82,7 +83,7 @@ class SharePartitionTable:
         return {each.identity: each.jobs for each in self.of_group(group_id) if each.loaded.done()}
 
     def records_in_backoff(self) -> Counter[str]:
-        """The number of released records that are not delivered again yet, by group."""
+        """The number of records, by group, that a member has released and that wait out a delay before redelivery."""
         counts: Counter[str] = Counter()
         for identity, each in self._by_id.items():
             if count := each.backoff_count:
@@ -158,7 +159,9 @@ class SharePartitionTable:
             self._by_partition.pop(share_partition.partition, None)
 
     async def load(self, group_id: str, partitions: Iterable[Partition]) -> list[SharePartition]:
-        """Load and return the share partitions that are not open yet. Each resumes its unwritten dead letters."""
+        """Load and return the share partitions that are not open yet.
+
+        Each one continues with the records that it still has to write to a dead-letter topic."""
         missing = [
             each for each in partitions if self.find(SharePartitionId(group_id, each.topic_id, each.index)) is None
         ]
@@ -176,7 +179,7 @@ class SharePartitionTable:
     async def close_replaced(self, group_id: str) -> None:
         """Close the share partitions whose state was replaced or deleted.
 
-        This can happen while a member still has a session: it was suspended, and the group expelled it."""
+        This can happen while a member still has a session: the member was suspended, and the group removed it."""
         had_start = {each: each.stored.has_start for each in self.of_group(group_id) if each.loaded.done()}
         if not had_start:
             return

@@ -21,7 +21,7 @@ CLIENT_ID = "millstream-bench"
 TIMEOUT_S = 30.0
 RETRY_INTERVAL_S = 0.02
 
-# Takes an address and the timeout in seconds. Raises ClientError.
+# A function that connects to a broker. Takes its address and the timeout in seconds. Raises ClientError.
 Connect = Callable[[Address, float], socket.socket]
 
 
@@ -35,7 +35,7 @@ def new_client(bootstrap_servers: str, command_config: str = "", *, timeout_s: f
 
 
 def connector(command_config: str) -> Connect:
-    """Opens the sockets of the hot loops."""
+    """Returns a function that opens sockets to brokers, with the TLS and login settings of `command_config`."""
     return partial(open_socket, security=_security(command_config), client_id=CLIENT_ID)
 
 

@@ -101,7 +101,7 @@ class Progress:
 
 
 def result_table(result: BenchResult) -> RenderableType:
-    """What was measured, then the figures, then errors and warnings."""
+    """The result table: the setup of the run, then the figures, then errors and warnings."""
     table = Table(box=None, show_header=False, pad_edge=False)
     table.add_column(style="bold", no_wrap=True)
     table.add_column(overflow="fold")
@@ -123,7 +123,7 @@ def result_table(result: BenchResult) -> RenderableType:
 
 
 def setup_rows(result: BenchResult) -> list[tuple[str, str]]:
-    """What was measured: all that a reader needs to compare the figures with others."""
+    """Table rows that describe the setup of the run, so that a reader can compare it with other runs."""
     options, target = result.options, result.target
     rows = [("Version", f"millstream bench {__version__} (compiled: {'yes' if IS_COMPILED else 'no'})")]
     if target is not None:

@@ -1,4 +1,4 @@
-"""Hot loop of a consume worker: each connection has one Fetch request in flight, and continues where it ended.
+"""I/O loop of a consume worker: each connection has one Fetch request in flight, and continues where it ended.
 
 Only the error codes and the batch boundaries of a response are parsed. With `timestamps`, the loop also reads when each
 batch was sent, to measure the latency from the producer to the consumer.

@@ -21,7 +21,7 @@ CLIENT_ID = "millstream-bench"
 _CORRELATION_ID_AT = 8
 _PLACEHOLDER = 0x7A5B_3C1D_0000_0000  # marks the offset fields; occurs nowhere else in the request
 
-# size, correlation id, throttle time, error, session id, topics
+# The start of a Fetch response: size, correlation id, throttle time, error, session id, topics
 _HEAD = struct.Struct(">iiihii")
 # index, error, high watermark, last stable offset, log start offset, aborted transactions
 _PARTITION = struct.Struct(">ihqqqi")
@@ -120,7 +120,7 @@ def next_offset(buffer: bytearray | bytes, last_batch_at: int) -> int:
 
 
 class TimestampReader:
-    """Reads when batches were sent. The time is in the identity of each batch (see payload.py)."""
+    """Reads when batches were sent. The benchmark's producers write that time into a record of each batch."""
 
     def __init__(self) -> None:
         self._identities = IdentityReader()
@@ -128,7 +128,7 @@ class TimestampReader:
     def read(self, buffer: bytearray | bytes, positions: list[int]) -> list[int]:
         """The send times of the batches at `positions`.
 
-        Compressed batches are skipped, because decoding them would delay the others."""
+        Compressed batches are skipped, because decoding them would add to the latency of later batches."""
         identities = [
             self._identities.read(buffer, start, end)
             for start, end in itertools.pairwise(positions)

@@ -1,6 +1,6 @@
 """Latency histograms in microseconds, with at least three significant digits.
 
-The hot loops only append latencies to a list. `count_latencies` rounds and counts them, and `LatencyHistogram` merges
+The workers only append latencies to a list. `count_latencies` rounds and counts them, and `LatencyHistogram` merges
 the counts of all workers.
 """
 
@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 
 SIGNIFICANT_DIGITS = 3
 
-# Larger values are rounded down to four digits.
+# Latencies below this many µs are kept exactly. Larger ones are rounded down to four significant digits.
 _EXACT_BELOW = 2000
 
 PERCENTILES = (50.0, 90.0, 95.0, 99.0, 99.9)

@@ -1,6 +1,6 @@
 """Load through librdkafka, as applications with confluent-kafka produce it. Needs `pip install confluent-kafka`.
 
-librdkafka chooses batches and partitions, so every record carries an identity (see payload.py). A fixed number of
+librdkafka chooses batches and partitions, so every record carries its sender, number and send time. A fixed number of
 records is in flight: each delivery report triggers the next record.
 """
 
@@ -20,7 +20,7 @@ from millstream.broker.tools.bench.window import DRAIN_NS, NS_PER_S, Tally, Wind
 _POLL_S = 0.05
 # poll() rounds its timeout down to milliseconds. A shorter timeout would make the loop spin.
 _POLL_RESOLUTION_S = 0.001
-_KEYS = 4096  # created before the run and then reused
+_KEYS = 4096  # number of record keys; they are created before the run and then reused
 _CONSUME_BATCH = 1000
 # How long to sleep if no consumer had records. It is the maximum error of a measured latency.
 _CONSUMERS_IDLE_S = 0.0005
@@ -43,7 +43,7 @@ def _wait_until(instant_ns: int) -> None:
 
 
 class _Ticking:
-    """Passes the counts to `on_tick` at each boundary of the window."""
+    """Collects the counts of one reporting interval, and passes them to `on_tick` when the interval ends."""
 
     def __init__(self, window: Window, on_tick: Callable[[Tally], None]) -> None:
         self._window = window
@@ -121,7 +121,7 @@ class LibrdkafkaProducer:
             time.sleep(wait_s)
             self._producer.poll(0)
         else:
-            # If the next record is already due, the maximum is in flight: wait for a delivery report.
+            # If the next record is already due, the limit of records in flight is reached: wait for a delivery report.
             self._producer.poll(min(max(wait_s, _POLL_RESOLUTION_S), _POLL_S))
 
     def _send(self, sent_at: int) -> None:
@@ -162,7 +162,7 @@ class LibrdkafkaProducer:
 
 
 class LibrdkafkaConsumer:
-    """Consumers of one group, polled one after another. There is one for each of the spec's plans."""
+    """Consumers of one group, polled one after another. There is one for each entry of `spec.plans`."""
 
     def __init__(self, spec: WorkerSpec, on_tick: Callable[[Tally], None]) -> None:
         self.spec = spec

@@ -19,7 +19,7 @@ from millstream.broker.tools.bench.spec import WorkerSpec
 
 START_DELAY_NS = 50_000_000  # long enough for the start message to reach every worker
 READY_TIMEOUT_S = 120.0
-# A worker reports at the end of the warm-up, and then every second.
+# How long to wait for a message from the workers. The warm-up time is added, because they first report at its end.
 SILENCE_LIMIT_S = 60.0
 
 Message = dict[str, Any]
@@ -62,10 +62,10 @@ class LoadResult:
     # The next three are shares of the time, and the maximum over all workers.
     cpu_share: float = 0.0  # of one core
     starved_share: float = 0.0  # runnable, but no CPU was free
-    busy_share: float = 0.0  # the hot loop was running or runnable
+    busy_share: float = 0.0  # the worker's I/O loop was running or runnable
     cpu_us_per_request: float = 0.0
     workers: list[dict[str, float]] = field(default_factory=list)  # CPU shares of each worker
-    overdue: int = 0  # requests of an open loop that were due before the end, but never sent
+    overdue: int = 0  # with a fixed rate: requests that were due before the end, but never sent
     gaps: list[tuple[int, int]] = field(default_factory=list)  # periods without acknowledgements: start, end in ns
 
     def add_second(self, second: Second, counts: list[dict[int, int]]) -> None:
@@ -264,7 +264,7 @@ class _CpuUsage:
 
     elapsed_s: float = 0.0
     cpu_s: float = 0.0  # all threads
-    loop_s: float = 0.0  # thread of the hot loop
+    loop_s: float = 0.0  # only the thread that sends requests and reads responses
     starved_s: float = 0.0  # waiting for a free CPU
 
     def add(self, tick: Message) -> None:

@@ -34,7 +34,7 @@ from millstream.protocol.records import Compression
 # retries per second: these requests are extra load on the broker. Real clients wait 100 ms.
 _RETRY_INTERVAL_S, _RETRY_INTERVAL_S_MAX = 0.001, 0.1
 _TOPICS_WITHOUT_LIMIT = 1 << 62
-# All brokers get the same version, so that results are comparable.
+# The same Produce version is sent to every broker, so that results are comparable.
 PRODUCE_VERSION = 7
 
 now_ns = time.monotonic_ns

@@ -57,7 +57,7 @@ RAW_ONLY = {
     "read_committed": "librdkafka consumers always read committed records only",
     "fan_out": "all librdkafka consumers are in one group, which reads each partition once",
 }
-# Modes in which an option has no effect.
+# Maps an option to the values of --mode with which it has no effect.
 UNUSED_IN_MODES = {
     "concurrency": ("consume",),  # use --consumers
     "acks": ("consume",),
@@ -90,7 +90,7 @@ _AT_LEAST_ZERO = ("message_count", "rate_limit", "linger_ms", "batch_size")
 
 @dataclass(frozen=True, kw_only=True)
 class BenchOptions:
-    """One benchmark. Durations in seconds."""
+    """The options of one benchmark run. Durations are in seconds, unless the name ends with `_ms`."""
 
     bootstrap_servers: str = "localhost:9092"
     command_config: str = ""

@@ -143,7 +143,9 @@ def make_key(pattern: str, number: int) -> bytes | None:
 
 
 class PreparedBatch:
-    """An encoded record batch, the position of the identity in it, and the total size of its values."""
+    """An encoded record batch, and the total size of its values.
+
+    `identity_at` is where the connection id, request number and send time are written before each send."""
 
     def __init__(
         self,
@@ -156,7 +158,7 @@ class PreparedBatch:
         producer_id: int = -1,
         producer_epoch: int = -1,
     ) -> None:
-        """Batches with consecutive `seed` have consecutive records."""
+        """`seed` selects the records: the batch begins with record number `seed * record_count` of `payload`."""
         records = []
         for index in range(record_count):
             timestamp = now_ms + index // _RECORDS_PER_MS if payload.varies else now_ms
@@ -193,9 +195,10 @@ def is_compressed(buffer: Buffer, start: int) -> bool:
 
 
 class IdentityReader:
-    """Reads the identities of prepared batches.
+    """Reads the identity (connection id, request number, send time) that the benchmark wrote into a batch.
 
-    In a value, their position is the same in all batches of equal size, so only the first of these is decoded."""
+    An identity inside a record's value has the same position in all batches of equal size. So only the first such batch
+    is decoded."""
 
     def __init__(self) -> None:
         self._size = -1

@@ -5,12 +5,12 @@ from __future__ import annotations
 import select
 from typing import Any, Protocol
 
-# epoll and poll have the same values.
+# These event flags have the same values for epoll and poll, so they work with both.
 READABLE, WRITABLE = select.POLLIN, select.POLLOUT
 
 
 class Poller(Protocol):
-    """The methods of `select.epoll` that the hot loops use."""
+    """The methods of `select.epoll` that the workers' I/O loops use."""
 
     def register(self, fd: int, eventmask: int, /) -> None: ...
 
@@ -43,7 +43,8 @@ def new_poller() -> Poller:
 def poll_precisely(poller: Poller, timeout_s: float) -> list[tuple[int, int]]:
     """Wait for events, up to `timeout_s` with a resolution of microseconds.
 
-    epoll rounds the time up to milliseconds, but `select` can wait for its file descriptor. `SystemPoller` has none. It
+    epoll rounds a timeout up to milliseconds, so this waits with `select` on epoll's own file descriptor.
+    `SystemPoller` has no such descriptor. It
     rounds the time down, and the caller has to call again.
     """
     if timeout_s <= 0:

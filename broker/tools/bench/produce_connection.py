@@ -1,7 +1,7 @@
 """A producer connection of the load generator, which also records the outcome of each request.
 
 Responses arrive in the order of the requests. Therefore the outcome of all requests is described by two counters
-(`sent`, `answered`), the send times of the requests in flight, and the exceptions (`failed`, `unknown`).
+(`sent`, `answered`), the send times of the requests in flight, and the unsuccessful requests (`failed`, `unknown`).
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class ProduceConnection:
         self.address = address
         self.partitions = partitions
         self.frame = frame
-        # `sequence` is the number of a request on this connection, from 0.
+        # Below, a "sequence" is the number of a request on this connection, from 0. It is not Kafka's record sequence.
         self.sent = 0  # sequence of the next request
         self.answered = 0  # sequence of the next response
         self.sent_at: deque[int] = deque()  # when each request from `answered` on was sent, or was due

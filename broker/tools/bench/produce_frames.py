@@ -4,7 +4,7 @@ Produce v7 is supported by every broker since Kafka 2.1. It is the last version 
 have a fixed length. Before each send, these fields are overwritten:
 
     correlation id    number of the request on its connection, from 0
-    identity          in every batch (see payload.py); with a producer id, base_sequence instead
+    identity          sender, request number and send time, in every batch; with a producer id, base_sequence instead
     CRC-32C           of the batch
 
 All batches of a request contain the same bytes for different partitions, so their checksum is computed only once.
@@ -101,7 +101,7 @@ class ProduceFrame:
 
 
 class FramesInTurn:
-    """Several frames with different records for one connection. It is used like a single frame."""
+    """Rotates through Produce requests with different records. It has the interface of one `ProduceFrame`."""
 
     __slots__ = ("_frames", "buffer", "size_bytes")
 

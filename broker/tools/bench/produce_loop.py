@@ -1,4 +1,4 @@
-"""Hot loop of a produce worker: one thread, non-blocking sockets and epoll, or poll.
+"""I/O loop of a produce worker: one thread, non-blocking sockets and epoll, or poll.
 
 closed loop   every connection keeps `in_flight` requests in flight; latency is measured from the send
 open loop     requests are due at fixed times, whether or not the broker keeps up; latency is measured from the time a
@@ -59,8 +59,8 @@ class ProduceLoop:
         self._by_fd: dict[int, ProduceConnection] = {}
         self._free: deque[ProduceConnection] = deque()
         self._in_flight_total = 0
-        self._acknowledged = 0  # number of acknowledgements in this tally that `gaps` has been notified of
-        self.overdue = 0  # open loop: requests that were due before the end, but never sent
+        self._acknowledged = 0  # acknowledgements since the last report; `gaps.note` is called when this grows
+        self.overdue = 0  # with a fixed rate: requests that were due before the end, but never sent
 
     def run(self, window: Window) -> None:
         self._window = window
@@ -123,7 +123,7 @@ class ProduceLoop:
                     self._register(connection)
 
     def _tick(self, now: int) -> bool:
-        """Report the tally and start a new one. Returns False when the loop must end, even without all responses."""
+        """Report and reset the counts. Returns False when the loop must end, even without all responses."""
         self._tally.to_ns = now
         self.on_tick(self._tally)
         self._tally = Tally(now, self._window)
@@ -169,7 +169,7 @@ class ProduceLoop:
         self.errors[name] = self.errors.get(name, 0) + 1
 
     def _handle_response_fast(self, connection: ProduceConnection, data: bytes) -> None:
-        """Fast path of the closed loop: handles one complete response and sends the next request.
+        """Fast path without a rate limit: handles one complete response and sends the next request.
 
         It does the same as `_handle_response`, `_start_request` and `_send`, without their calls.
         """
@@ -235,7 +235,7 @@ class ProduceLoop:
         self._release(connection, self.in_flight)
 
     def _release(self, connection: ProduceConnection, count: int) -> None:
-        """Allow `count` more requests in flight on this connection. A closed loop sends them immediately."""
+        """Allow `count` more requests in flight on this connection. Without a rate limit, send them at once."""
         if connection.fd not in self._by_fd:
             return
         if self.interval_ns:

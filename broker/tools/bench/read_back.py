@@ -28,7 +28,7 @@ class BatchCheck(Protocol):
 
 
 class ReadBack:
-    """Reads partitions of one topic from their start offsets. `checks` has a check for each partition."""
+    """Reads partitions of one topic from their start offsets. Each batch goes to its partition's entry in `checks`."""
 
     def __init__(
         self,

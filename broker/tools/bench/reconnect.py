@@ -20,7 +20,7 @@ from millstream.broker.tools.bench.cluster import new_client
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 RETRY_NS = 20_000_000
-# Short, because the hot loop waits for the connection.
+# Short, because the worker's I/O loop is blocked while it connects.
 _CONNECT_TIMEOUT_S = 1.0
 
 # Short, so that another broker is used soon if one hangs.
@@ -41,7 +41,7 @@ now_ns = time.monotonic_ns
 
 
 class Lost(Protocol):
-    """A connection of a producer or consumer."""
+    """The part of a producer's or consumer's connection that `Reconnector` needs to connect it again."""
 
     address: Address
     partitions: list[int]
@@ -97,7 +97,7 @@ class Reconnector(Generic[C]):
 class LeaderWatch:
     """Fetches partition leaders, and new producer ids, in a background thread.
 
-    The hot loop must not block, because its other connections are being measured. It calls `request_update` and reads
+    The I/O loop must not block, because its other connections are being measured. It calls `request_update` and reads
     `leaders` and `producer_ids` later.
     """
 
@@ -117,7 +117,7 @@ class LeaderWatch:
         self._thread.start()
 
     def request_update(self, connections: int) -> None:
-        """Start an update of the leaders. With producer ids, also get a new one for each of `connections`."""
+        """Start an update of the leaders. If producer ids are used, also get a new id for each lost connection."""
         self._ids_wanted = min(connections, _IDS_AT_ONCE_MAX) if self._with_producer_ids else 0
         self._wanted.set()
 

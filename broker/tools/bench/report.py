@@ -1,6 +1,6 @@
 """`--report DIR`: one HTML page with the figures and charts of a run. The charts are SVG files too.
 
-They suit light and dark pages.
+The charts are readable on light and dark backgrounds.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from millstream.protocol import IS_COMPILED
 MEBIBYTE = 1 << 20
 BUSY_LIMIT = 0.9
 STARVED_LIMIT = 0.25
-OVERDUE_LIMIT = 0.001  # share of the records; the last record may be due just before the end
+OVERDUE_LIMIT = 0.001  # warn above this share of unsent records; not 0, as the last may be due just before the end
 
 
 class Observer(Protocol):
@@ -175,7 +175,7 @@ class BenchResult:
 def generator_warnings(busy_share: float, starved_share: float) -> list[str]:
     """Warnings if the load generator was too slow to measure the broker.
 
-    `busy_share` is the share of the time in which its hot loop was running or runnable. If that is nearly all the time,
+    `busy_share` is the share of the time in which its I/O loop was running or runnable. If that is nearly all the time,
     the loop hardly ever waited for the broker.
     """
     found = []

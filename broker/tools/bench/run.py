@@ -33,7 +33,7 @@ from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 
 # With acks=0, how long to wait at the end until all records have arrived.
 ACKS_0_WAIT_S = 10.0
-# What consume mode writes to a topic of its own, unless --message-count is given.
+# Limits on the records that consume mode first writes to its own topic, unless --message-count is given.
 FILL_RECORDS_MAX, FILL_BYTES_MAX = 1_000_000, 200 << 20
 FILL_BATCH_BYTES = 64 << 10
 FILL_TIMEOUT_S = 3600.0

@@ -37,7 +37,7 @@ class WorkerSpec:
     in_flight: int
     warmup_s: float
     duration_s: float
-    rate_per_s: float  # requests per second of this worker; 0: closed loop
+    rate_per_s: float  # requests per second of this worker; 0: no rate limit
     request_limit: int  # 0: no limit; for librdkafka-consume, the number of records
     acks: int
     request_timeout_ms: int

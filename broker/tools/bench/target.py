@@ -1,6 +1,6 @@
 """What a benchmark measures: the brokers, the size of the topic, and when records reach the disk.
 
-The brokers are asked for all of it. What they do not tell is reported as unknown.
+These facts are requested from the brokers. A fact that they do not provide is reported as unknown.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ def durability_of(broker: Settings, topic: Settings) -> str:
 def _settings(client: Client, kind: ResourceType, name: str, keys: list[str]) -> Settings:
     """Some settings of a resource.
 
-    Empty if the broker lacks the API, or the user the permission. A benchmark needs neither."""
+    Empty if the broker lacks DescribeConfigs or refuses the request. The benchmark can run without the settings."""
     try:
         return {config.name: config.value for config in describe_configs(client, kind, name, keys=keys)}
     except (ClientError, KafkaError):

@@ -26,7 +26,7 @@ from millstream.broker.tools.bench.run import prepare_topic, require_topic
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, ProtocolError
 
 CLUSTER_DEFAULT = -1
-# KIP-464: older brokers need a number of replicas.
+# The first version of CreateTopics that accepts -1 for the cluster's default replication factor (KIP-464).
 DEFAULTS_MIN_VERSION = 4
 REPLICAS_ON_OLD_BROKERS_MAX = 3
 # Errors of CreateTopics after which the topic may exist nevertheless.
@@ -57,7 +57,7 @@ def topic_for_run(
 ) -> Iterator[ChosenTopic]:
     """A topic that exists during the `with` block. `warn` is called if it cannot be removed afterwards.
 
-    Metadata mode gets one more topic like those that it measures, so that their size can be described."""
+    Metadata mode creates its own topics. It gets a sample topic of the same size, which the result describes."""
     options = _sized_for_cluster(client, options, wishes)
     exists = options.mode != "metadata" and _exists(client, options.topic)
     is_temporary = options.mode == "metadata" or (wishes.name is None and not exists)
@@ -100,7 +100,8 @@ def _exists(client: Client, topic: str) -> bool:
 def _create_temporary(client: Client, options: BenchOptions, own: list[str]) -> BenchOptions:
     """Create the topic of this run.
 
-    Returns the options with the name of the new topic. `own` has the name as soon as the topic may exist."""
+    Returns the options with the name of the new topic. As soon as the topic may exist, its name is in `own`,
+    the list of topics that the caller removes."""
     unique = dataclasses.replace(options, topic=f"{options.topic}-{os.urandom(3).hex()}")
     own.append(unique.topic)
     try:

@@ -27,7 +27,7 @@ from millstream.protocol.records import BatchHeader, read_records, verify_crc
 
 # How long to wait for missing records before they count as lost.
 MISSING_WAIT_S = 5.0
-_NOBODY = (-1, 0, 0)  # for a record without an identity
+_NOBODY = (-1, 0, 0)  # (connection id, request number, send time) of a record that carries none
 
 
 @dataclass(slots=True)
@@ -37,9 +37,9 @@ class Account:
     connection_id: int
     partitions: list[int]  # partitions of every request; empty for librdkafka
     sent: int  # number of requests
-    failed: dict[int, list[int]]  # by sequence: the error code of each partition
-    unknown: Collection[int]  # sequences without a response
-    producers: list[tuple[int, int]] = field(default_factory=list)  # producer ids with their first sequence
+    failed: dict[int, list[int]]  # by request number: the error code of each partition
+    unknown: Collection[int]  # numbers of the requests without a response
+    producers: list[tuple[int, int]] = field(default_factory=list)  # (producer id, number of its first request)
 
     def outcomes(self, place: int) -> bytearray:
         """One byte for each request: 1 if it was acknowledged for the partition `partitions[place]`."""
@@ -56,7 +56,7 @@ class Account:
 
 @dataclass(slots=True)
 class Verification:
-    """Numbers of records."""
+    """The result of reading a run's records back. The numbers count records."""
 
     acknowledged: int = 0
     read_back: int = 0
@@ -65,7 +65,7 @@ class Verification:
     out_of_order: int = 0
     corrupted: int = 0
     unacknowledged: int = 0  # failed, or without a response
-    unacknowledged_found: int = 0  # stored nevertheless
+    unacknowledged_found: int = 0  # unacknowledged records that were stored nevertheless
     foreign: int = 0  # records of other producers
     examples: list[str] = field(default_factory=list)
 
@@ -233,6 +233,7 @@ def verify(
     while True:
         reading.read_to_end()
         # With acks=1, a record is acknowledged before the high watermark includes it and consumers can read it.
+        # So if records are missing, read again until the deadline.
         if not any(sender.missing() for sender in senders) or (deadline and time.monotonic() > deadline):
             break
         if not deadline:

@@ -38,7 +38,7 @@ class Window:
 
 
 def overdue(next_due_ns: float, interval_ns: float, window: Window) -> int:
-    """The number of requests in an open loop's schedule from `next_due_ns` to the end of the window."""
+    """The number of requests that are due from `next_due_ns` to the end of the run, one every `interval_ns`."""
     return max(math.ceil((window.end_ns - next_due_ns) / interval_ns), 0)
 
 
@@ -49,17 +49,17 @@ class Gaps:
 
     def __init__(self, start_ns: int) -> None:
         self._acknowledged_ns = start_ns
-        self.found: list[tuple[int, int]] = []  # start and end in ns (CLOCK_MONOTONIC)
+        self.found: list[tuple[int, int]] = []  # start and end of each gap, in ns (CLOCK_MONOTONIC)
 
     def note(self, now: int) -> None:
-        """Called at most once per loop iteration, if there was an acknowledgement."""
+        """Register an acknowledgement, and record a gap if the previous one was over LONG_GAP_NS ago."""
         if now - self._acknowledged_ns > LONG_GAP_NS and len(self.found) < GAPS_MAX:
             self.found.append((self._acknowledged_ns, now))
         self._acknowledged_ns = now
 
 
 class Tally:
-    """Counts between two ticks."""
+    """A worker's requests, records, bytes and latencies in one reporting interval."""
 
     __slots__ = ("bytes", "done", "failed", "from_ns", "latencies_us", "phase", "records", "to_ns")
 

@@ -60,7 +60,7 @@ def _work(spec: WorkerSpec, reporter: Reporter) -> int:
     window = Window(int(json.loads(start_message)["start_ns"]), spec.warmup_s, spec.duration_s)
     # The parent sends SIGTERM to end the run early.
     signal.signal(signal.SIGTERM, lambda *_: window.end_now())
-    # Exclude the prepared objects from garbage collection during the hot loop.
+    # Exclude the prepared objects from garbage collection while the load is generated.
     gc.collect()
     gc.freeze()
     reporter.begin()
@@ -119,7 +119,7 @@ class Reporter:
 
 
 def _cpu_usage() -> tuple[float, float, float]:
-    """CPU seconds of this process and of the calling thread (the hot loop), and seconds of waiting for a free CPU."""
+    """CPU seconds of this process and of the calling thread (the I/O loop), and seconds of waiting for a free CPU."""
     return time.process_time(), time.thread_time(), _run_queue_wait_s()
 
 
@@ -159,7 +159,7 @@ class _Producer:
         )
 
     def _batches(self, plan: ConnectionPlan, now_ms: int) -> list[PreparedBatch]:
-        """What a connection sends in turn. Together, all connections send every event or line."""
+        """The batches that one connection sends in rotation. Together, the connections send every distinct value."""
         spec, payload = self.spec, self.spec.payload
         seeds = [spec.seed + plan.connection_id]
         if payload.varies:

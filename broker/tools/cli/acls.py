@@ -231,7 +231,7 @@ def _filters(
     operations: Sequence[int],
     pattern: Pattern,
 ) -> list[DeleteAclsFilter]:
-    """A filter for each combination. Whatever is empty matches everything."""
+    """A filter for each combination of resource, principal and operation. An empty argument matches everything."""
     named: Sequence[tuple[int, str | None]] = resources or [(ANY, None)]
     return [
         DeleteAclsFilter(

@@ -1,4 +1,4 @@
-"""`millstream apply`: makes a cluster as a set-up file describes it."""
+"""`millstream apply`: creates the topics, settings, schemas, users and records that a YAML file lists."""
 
 from __future__ import annotations
 

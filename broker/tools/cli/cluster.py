@@ -223,7 +223,7 @@ def start(
 
 
 def _ready_as_json(cluster: LocalCluster) -> dict[str, object]:
-    """What a program needs to use the cluster."""
+    """The connection details that `--json` prints when the cluster is ready."""
     ready: dict[str, object] = {"bootstrap": cluster.bootstrap, "nodes": cluster.node_ids}
     if cluster.security is not None:
         ready["command_config"] = str(cluster.security.client_settings)
@@ -281,7 +281,7 @@ def run(
 def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, str]:
     """The settings for all nodes, from the options and the environment.
 
-    Only the environment variables about the set-up are used: the others would describe a single node."""
+    Only the environment variables about the set-up file are used: the others would describe a single node."""
     from millstream.broker.config.node_settings import SETUP_FILE, SETUP_KEYS
     from millstream.broker.config.sources import variable_of_key
 

@@ -57,7 +57,7 @@ def send_command(directory: Path, command: str) -> str:
 
 @contextmanager
 def _control_address(directory: Path) -> Iterator[str]:
-    """The path of the control socket. If it is too long, it is relative, and this process works in `directory`."""
+    """The path of the control socket. If it is too long, changes into `directory` and yields a relative path."""
     path = directory / CONTROL_SOCKET
     if len(bytes(path)) <= SOCKET_PATH_BYTES_MAX:
         yield str(path)
@@ -219,7 +219,7 @@ def run_with_cluster(command: Sequence[str], *, nodes: int, settings: Mapping[st
 
 
 def _run(command: Sequence[str], cluster: LocalCluster, wake: int) -> int:
-    """Run the command, and meanwhile run commands such as `millstream cluster kill 2`."""
+    """Run the user's program, and meanwhile serve control commands such as `millstream cluster kill 2`."""
     environment = {
         **os.environ,
         "KAFKA_BOOTSTRAP_SERVERS": cluster.bootstrap,

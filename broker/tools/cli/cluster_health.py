@@ -1,7 +1,7 @@
-"""What `millstream cluster health` shows: the findings of the cluster.
+"""What `millstream cluster health` shows: the problems ("findings") of a cluster.
 
-Millstream's brokers send them. For other Kafka-compatible brokers, and for earlier versions, the same function finds
-what the usual requests reveal.
+Millstream's brokers send their findings in the DescribeCluster response. For other brokers and earlier versions, this
+module derives the findings from standard Kafka requests.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class Health:
     def as_json(self) -> dict[str, object]:
         """The health as a JSON object.
 
-        `findings` is complete. The other lists repeat some of them, and name each partition under its worst problem."""
+        `findings` lists all problems. Lists such as `offline` repeat some, with each partition under its worst one."""
         return {
             "healthy": not self.findings,
             "cluster_id": self.cluster_id,
@@ -118,7 +118,7 @@ def _fenced(described: DescribeClusterResponse | None) -> set[int]:
 def _findings_of_others(
     client: Client, metadata: MetadataResponse, fenced: set[int], quorum: QuorumState | None
 ) -> Sequence[Finding]:
-    """What the metadata of another Kafka-compatible cluster show."""
+    """Derive the problems of a cluster from its metadata, for brokers that do not report them."""
     names = sorted(topic.name or "" for topic in metadata.topics)
     configs = describe_topics_configs(client, names, keys=[MIN_ISR])
     minimums = {topic: found[MIN_ISR].value for topic, found in configs.items() if MIN_ISR in found}

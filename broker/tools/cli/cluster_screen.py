@@ -155,7 +155,7 @@ def _most_important(
 
 
 def _summaries(hidden: list[PartitionState], internal: list[PartitionState]) -> list[str]:
-    """One line for each kind of partitions that have no row."""
+    """Summary lines for the partitions that the table omits: hidden ones, and those of internal topics."""
     lines = []
     if hidden:
         lines.append(f"and {counted(len(hidden), 'more partition')}, {_condition(hidden)}")

@@ -46,7 +46,7 @@ SUMMARIES: Mapping[str, str] = {
     "log": "Show the contents of the files in a data directory.",
 }
 
-# The module and attribute of each command that is not `app` in the module of the same name.
+# By default, the command NAME is `cli.NAME.app`. These are the module and attribute of each exception.
 _ELSEWHERE = {
     "serve": "cli.node_commands.serve",
     "health": "cli.node_commands.health",
@@ -67,7 +67,7 @@ _COMPLETION_VARIABLE = "_MILLSTREAM_COMPLETE"
 
 
 def app_for(arguments: Sequence[str]) -> typer.Typer:
-    """The typer app for one command line. Only the command that it runs is imported; the others are summaries."""
+    """The typer app for one command line. Only the command that it runs is imported; the rest are help stubs."""
     called = next((argument for argument in arguments if not argument.startswith("-")), None)
     return _app_with(tuple(name for name in SUMMARIES if name == called or _COMPLETION_VARIABLE in os.environ))
 

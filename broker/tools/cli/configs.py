@@ -187,7 +187,7 @@ LOCAL_HOST = "127.0.0.1"
 
 @example_app.callback()
 def _group() -> None:
-    """Without a callback, typer would remove the name `example`, because it is the only subcommand."""
+    """An empty callback. Without one, typer would drop the name `example`, because it is the only subcommand."""
 
 
 @example_app.command("example")

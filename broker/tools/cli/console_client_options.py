@@ -1,4 +1,4 @@
-"""Options of kcat and of Kafka's console clients for `produce` and `consume`. Each function returns our arguments."""
+"""Translates options of kcat and of Kafka's console clients to arguments of `millstream produce` and `consume`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ REGISTRY_NEEDED = (
     "needs the address of the schema registry: add --schema-registry http://127.0.0.1:8081, or set "
     + SCHEMA_REGISTRY_VARIABLE
 )
-# The templates with which `rpk topic produce` reads its input.
+# The options that give the template with which `rpk topic produce` reads its input.
 _TEMPLATE_OPTIONS = ("-f", "-F", "--format")
 _TEMPLATE_FIELD = re.compile(r"%[kvs]")
 _KEY_AND_VALUE = re.compile(r"%k([^%{\\]+|\\t)%[vs](?:\\n)?")
@@ -90,9 +90,9 @@ def _require_registry(arguments: Sequence[str], option: str) -> None:
 
 
 def _refuse_template(arguments: Sequence[str]) -> None:
-    """Refuse an input template as rpk has it.
+    """Refuse an input template such as `-f '%k %v'`, which `rpk topic produce` accepts.
 
-    Our -f means --file, and the name of a file can have a percent sign too."""
+    Our -f means --file, so a value that names an existing file is accepted."""
     for argument, following in zip(arguments, [*arguments[1:], ""], strict=False):
         option, has_value, value = argument.partition("=")
         template = value if has_value else following

@@ -152,7 +152,7 @@ def _line_formatter(kind: Format | Template, key_separator: str, decode: Decode)
 
 @contextmanager
 def _ended_well(client: Client, member: GroupConsumer | None, *, follow: bool) -> Iterator[None]:
-    """Commit and leave the group at the end, also when the user or the reader of the output ends the command."""
+    """Commit and leave the group at the end, also after Ctrl-C or when the output pipe is closed."""
     try:
         yield
     except BrokenPipeError:

@@ -23,7 +23,7 @@ Offsets = dict[TopicPartition, int]
 def begin(
     client: Client, partitions: list[TopicPartition], start: str, *, follow: bool, read_committed: bool
 ) -> Progress:
-    """From the `--from` value `start` to the present end, or without an end if `follow` is set."""
+    """The offsets to read: from the `--from` value `start` to the present end, or without an end if `follow`."""
     # Get the end offsets before the start offsets. Otherwise, records that arrive in between would be printed in
     # addition to the last N.
     ends = None if follow else _present_ends(client, partitions, read_committed=read_committed)
@@ -56,7 +56,7 @@ def start_positions(
 def _last_records(client: Client, ends: Offsets, count: int, *, read_committed: bool) -> Offsets:
     """Where the last `count` records of each partition begin.
 
-    Markers, aborted records and what compaction has removed have offsets, too. So this reads backwards from the end,
+    Transaction markers, aborted and compacted records use up offsets, too. So this reads backwards from the end,
     in ranges that double."""
     firsts = first_offsets(client, ends)
     starts = {one: firsts[one] if end - firsts[one] <= count else end for one, end in ends.items()}
@@ -90,7 +90,8 @@ def _present_ends(client: Client, partitions: list[TopicPartition], *, read_comm
     ends = end_offsets(client, partitions)
     if not read_committed:
         return ends
-    # Get the last stable offsets after the end offsets, so that records written in between do not look hidden.
+    # Get the last stable offsets after the end offsets, or records written in between would seem to be held back
+    # by an open transaction.
     stable = end_offsets(client, partitions, read_committed=True)
     hidden = [one for one in partitions if stable[one] < ends[one]]
     if hidden:

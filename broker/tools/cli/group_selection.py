@@ -1,4 +1,4 @@
-"""Which groups a command is for: some by name, or all consumer groups."""
+"""Selects the groups that a command acts on: those named, or all consumer groups."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from millstream.broker.client.groups import list_groups
 
 AllGroups = Annotated[bool, typer.Option("--all-groups", help="All consumer groups.")]
 
-# The types and protocols of consumer groups. Before Kafka 4.0, the type is empty. The protocol excludes Kafka Connect's
-# groups, which are classic, too.
+# The types and protocols of consumer groups. Before Kafka 4.0, the type is empty. Kafka Connect's groups have the type
+# "classic", too, so the protocol is checked to exclude them.
 _TYPES = ("", "classic", "consumer")
 _PROTOCOLS = ("", "consumer")
 

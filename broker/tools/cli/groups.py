@@ -136,7 +136,7 @@ def describe(
 
 
 def _described(client: Client, group: str) -> tuple[GroupDescription, list[Row], Queue | None, Uncommitted]:
-    """The group, and a row for each partition that Kafka's tool lists. Only a share group is a queue."""
+    """The group, and a row for each partition that Kafka's tool lists. The `Queue` is None except for share groups."""
     description = describe_group(client, group)
     if description.protocol_type == SHARE_PROTOCOL:
         queue = describe_queue(client, group)

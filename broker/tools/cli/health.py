@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Sequence
 
-# The port in docs/operations/monitoring.md, and in the Docker image.
+# The admin port that is used in docs/operations/monitoring.md, and in the Docker image.
 DEFAULT_PORT = 9644
 TIMEOUT_S = 3.0
 RESPONSE_BYTES_MAX = 64 * 1024

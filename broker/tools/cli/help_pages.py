@@ -18,14 +18,14 @@ if TYPE_CHECKING:
     from rich.console import Console
 
 HELP_ALL = "--help-all"
-# For commands with very many options: those that --help explains. It only names the others.
+# For commands with very many options: the options that --help explains. The other options are only named.
 MAIN_OPTIONS: Mapping[str, Sequence[str]] = {
     "bench": (
         "--bootstrap-servers", "--topic", "--mode", "--duration", "--concurrency", "--message-size", "--acks",
         "--partitions", "--replication-factor", "--json",
     ),
 }  # fmt: skip
-# A longer name gets a line of its own.
+# The maximum width of the column of names in --help. A longer name gets a line of its own.
 NAME_COLUMNS_MAX = 24
 TEXT_COLUMNS_MIN = 30
 _FRAME_COLUMNS = 4

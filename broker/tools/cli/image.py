@@ -1,6 +1,6 @@
 """Starts the broker in the Docker image: `python -m millstream.broker.tools.cli.image [ARGUMENTS OF serve]`.
 
-It adds what the start scripts of other Kafka images do: settings from variables of their own (image_environment.py),
+It adds what the start scripts of other Kafka images do: settings from those images' variables (image_environment.py),
 and the id and SCRAM users of a new cluster. It also opens the console to the outside of the container, if that gives
 nobody more rights than the Kafka port does.
 """

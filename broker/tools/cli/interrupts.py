@@ -1,4 +1,4 @@
-"""Signals that end `millstream consume` and `produce`. Both first finish what would otherwise be lost or repeated."""
+"""Signal handling for `millstream consume` and `produce`, so that they stop without losing or repeating records."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Interrupts:
     """Signal handler that raises KeyboardInterrupt, but not while `deferred` is active.
 
     With `deferred`, a record is never printed without being included in the next commit. A second signal is not
-    deferred: it interrupts the output to a pipe that nobody reads.
+    deferred: otherwise, a write that blocks on a full pipe could never be interrupted.
     """
 
     def __init__(self) -> None:

@@ -83,7 +83,7 @@ def _name(context: typer.Context) -> str:
 
 
 def with_own_command(arguments: Sequence[str]) -> list[str]:
-    """kafka-configs also has the quotas and passwords of users, for which we have other commands."""
+    """Replace the command `configs` with `quotas` or `users` if its options are about quotas or passwords."""
     rest = list(arguments)
     if rest[:1] == ["configs"] and names_quota_entity(rest):
         rest[0] = "users" if any("SCRAM-" in argument for argument in rest) else "quotas"
@@ -91,7 +91,7 @@ def with_own_command(arguments: Sequence[str]) -> list[str]:
 
 
 def translate_action(group: str, arguments: Sequence[str]) -> list[str]:
-    """Replace the action of Kafka's tool with our subcommand."""
+    """Replace an action of Kafka's tool, such as `--list`, with our subcommand."""
     rest = list(arguments)
     actions = ACTIONS.get(group, {})
     found = [action for action in actions if action in rest] if rest and rest[0].startswith("-") else rest[:1]

@@ -45,7 +45,7 @@ class Translation:
     rewrite: Callable[[Sequence[str]], list[str]] = list
 
 
-# What kafka-console-consumer prints for each record, in this order.
+# The print.* properties of kafka-console-consumer, each with its part of our template, in the order of printing.
 _PRINTED = {
     "print.timestamp": "CreateTime:%T",
     "print.partition": "Partition:%p",
@@ -198,7 +198,7 @@ TRANSLATIONS: Mapping[str, Translation] = {
     ),
     "topics alter": _TOPICS,
     "topics delete": _TOPICS,
-    # kafka-delete-records asks for no confirmation.
+    # kafka-delete-records asks for no confirmation, so its option also implies --yes.
     "records delete": Translation(
         options={"--offset-json-file": ("--yes", "--file"), "--offset": ("--to-offset",)},
         unsupported=dict.fromkeys(("--partition", "-p"), "name it with the topic: orders:0"),

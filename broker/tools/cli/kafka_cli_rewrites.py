@@ -1,4 +1,4 @@
-"""Options of Kafka's tools that depend on each other, or that name a file. Each function returns our arguments."""
+"""Translates options of Kafka's tools that depend on each other, or name a file, to `millstream` arguments."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def names_quota_entity(arguments: Sequence[str]) -> bool:
 
 
 def quota_filter(arguments: Sequence[str]) -> list[str]:
-    """Like `quota_entities`, but types may have no name."""
+    """Translate the entity options of kafka-configs to a quota filter. An --entity-type may lack its name."""
     return quota_entities(arguments, is_filter=True)
 
 
@@ -136,7 +136,7 @@ def moved_partitions(arguments: Sequence[str]) -> list[str]:
 
 
 def election(arguments: Sequence[str]) -> list[str]:
-    """The options of kafka-leader-election. It asks for no confirmation."""
+    """Translate the options of kafka-leader-election. That tool never asks, so an unclean election gets --yes."""
     rest = list(arguments)
     if "unclean" in [value.lower() for value in _take(rest, "--election-type")]:
         rest += ["--unclean", "--yes"]
@@ -149,7 +149,7 @@ def election(arguments: Sequence[str]) -> list[str]:
 
 
 def feature_levels(arguments: Sequence[str]) -> list[str]:
-    """The options of kafka-features, which changes the levels unless it is called with --dry-run."""
+    """Translate the options of kafka-features. Adds --execute, because that tool applies changes by default."""
     rest = list(arguments)
     # `kafka-features disable` names features without a level, which means level 0.
     levels = [level if "=" in level else f"{level}=0" for level in _take(rest, "--feature")]
@@ -173,7 +173,7 @@ def _metadata_version(release: str) -> int:
 
 
 def new_voter(arguments: Sequence[str]) -> list[str]:
-    """kafka-metadata-quorum add-controller finds the id of the node in its configuration, the --command-config."""
+    """If no node id is given, add `node.id` from the --command-config file, as Kafka's add-controller does."""
     rest = list(arguments)
     if any(argument.isdecimal() for argument in rest):
         return rest

@@ -1,4 +1,4 @@
-"""Writes lines as records, and says how to continue if it stops in the middle."""
+"""Writes lines as records, and tells the user how to resume if the import stops early."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ class LineImport:
 
     @contextmanager
     def _reported(self) -> Iterator[None]:
-        """If the broker cannot be reached, or the user presses Ctrl-C, say which lines are written."""
+        """If the broker cannot be reached, or the user presses Ctrl-C, tell the user which lines were written."""
         try:
             yield
         except (InvalidRecord, RecordsRefused):

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
 PLAN_FILE = "cluster.json"
-# What a node writes to its parent, once: that it is ready, or that it refuses the start, and then why.
+# A node reports once to its parent process: READY, or REFUSED followed by the reason why it cannot start.
 READY, REFUSED = b"R", b"E"
 REPORT_BYTES_MAX = 4096
 # The directory with the certificates and passwords of a cluster that was started with `--secure`.
@@ -201,7 +201,7 @@ class LocalCluster:
             process.wait_until_exited(deadline)
 
     def close(self) -> None:
-        """Release the ports. The end of this process does that, too."""
+        """Release the ports. They are also released when this process exits."""
         self._reserved.close()
 
     def pause(self, node_id: int) -> None:

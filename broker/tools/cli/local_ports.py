@@ -78,7 +78,7 @@ class ReservedPorts:
 
 
 class HttpPorts:
-    """Reserves the ports of the HTTP servers. `chosen` are the keys that the user has set.
+    """Reserves the ports of the HTTP servers. `chosen` are the names of the settings that the user has set.
 
     Without `uses_usual_ports`, the servers without a chosen port get any free one. If `has_console`, each node has an
     admin port, unless the user turns it off. Raises ClientError if a port is in use."""
@@ -97,7 +97,7 @@ class HttpPorts:
         # The port of each node, by setting.
         self._ports: dict[str, list[int]] = {}
         first_ports = {CONSOLE_PORT: config.admin_port}
-        if config.test_control_port > 0:  # with 0, each node reports its port in a file
+        if config.test_control_port > 0:  # with port 0, each node picks one and reports it in a file
             first_ports[CONTROL_PORT] = config.test_control_port
         if config.schema_registry_enable:
             first_ports[REGISTRY_PORT] = config.schema_registry_port

@@ -41,7 +41,7 @@ class LocalSecurity:
         )
 
     def write_files(self) -> None:
-        """Create what is missing."""
+        """Write the client settings. For a new cluster, also write the certificates and passwords."""
         if not self._passwords_path.exists():
             self._directory.mkdir(parents=True, exist_ok=True)
             _make_certificates(self._directory)
@@ -68,8 +68,8 @@ class LocalSecurity:
             "listener.name.controller.ssl.client.auth": "required",
             "sasl.enabled.mechanisms": MECHANISM,
             "sasl.mechanism.inter.broker.protocol": MECHANISM,
-            # Only has an effect with authorizer.class.name. Nodes have a user on the first listener, and the name in
-            # their certificate on the second.
+            # Only has an effect with authorizer.class.name. A node's principal is its SCRAM user on the SASL_SSL
+            # listener, and the name in its certificate on the CONTROLLER listener.
             "super.users": f"User:{CLIENT};User:{NODE};User:CN={NODE}",
             f"listener.name.sasl_ssl.{MECHANISM.lower()}.sasl.jaas.config": self._login_module(NODE),
         }
