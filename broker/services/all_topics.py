@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import MetadataImage
 
-# Responses are cached only for clusters with about this many partitions or more. Smaller ones are quick to build.
+# Responses are cached only for clusters with at least this many partitions. Smaller ones are quick to build.
 PARTITIONS_MIN = 500
 # How many responses are cached. Clients with another listener, API version or permissions need another response.
 ANSWERS_MAX = 8

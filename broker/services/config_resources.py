@@ -71,7 +71,7 @@ def _nodes(image: MetadataImage) -> list[str]:
 
 
 def _with_settings(kind: ResourceType) -> Callable[[MetadataImage], list[str]]:
-    """A function that lists the resources of `kind` that have stored settings. Such resources exist only as those."""
+    """A function that lists the resources of `kind` that have stored settings."""
     return lambda image: sorted(name for each, name in image.configs if each == kind)
 
 

@@ -38,7 +38,7 @@ RENEW_MIN_VERSION = 2
 INITIAL_EPOCH = 0
 FINAL_EPOCH = -1
 EPOCH_MAX = 2**31 - 1
-# The maximum number of partitions in all sessions together. The size of the cluster is no limit, because clients can
+# The maximum number of partitions in all sessions together. The cluster does not bound it, because clients can
 # name partitions that do not exist.
 PARTITIONS_MAX = 1_000_000
 # A session may always have this many partitions, even if all sessions together have reached PARTITIONS_MAX.
