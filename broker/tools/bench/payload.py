@@ -34,7 +34,7 @@ from millstream.protocol.records import (
 IDENTITY = struct.Struct(">IIq")
 IDENTITY_BYTES = IDENTITY.size
 IDENTITY_HEADER = "bench-id"
-# What precedes the identity in such a header: the name, and the size of the value as a varint.
+# The encoded bytes before the value of the record header IDENTITY_HEADER: its name, and the value's size as a varint.
 _BEFORE_IDENTITY = IDENTITY_HEADER.encode() + bytes([2 * IDENTITY_BYTES])
 
 KEY_PATTERNS = ("random", "sequential", "fixed")

@@ -24,7 +24,7 @@ from millstream.broker.tools.cli.output import counted, say
 ROWS_MAX = 30
 ROWS_MIN = 3
 MESSAGES_SHOWN = 4
-# The two table headings, the summaries of hidden and internal partitions, the prompt and empty lines.
+# Screen lines reserved for two table headings, the summaries of omitted partitions, the prompt and empty lines.
 OTHER_LINES = 8
 TYPED_BYTES_MAX = 200
 BACKSPACE = ("\x7f", "\b")

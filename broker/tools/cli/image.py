@@ -32,8 +32,8 @@ def main(arguments: Sequence[str]) -> int:
     for variable in os.environ.keys() - without_own_variables(os.environ).keys():
         del os.environ[variable]
     os.environ[IMAGE_VARIABLE] = "true"
-    # Pass the settings as arguments, because backslashes in environment variables are escapes. This is a call within
-    # the process, so `ps` does not show them.
+    # Pass the settings as arguments, because `serve` reads a backslash in an environment variable as an escape.
+    # This is a call within the process, so `ps` does not show them.
     return run(["serve", *(f"--set={key}={value}" for key, value in settings.items()), *arguments])
 
 

@@ -176,6 +176,6 @@ def _given(names: dict[str, TyperOption], arguments: Sequence[str]) -> Iterator[
             return
         name, has_value, value = argument.partition("=")
         if not argument.startswith("--") and len(argument) > 2:
-            name, has_value, value = argument[:2], "=", argument[2:]  # -p3
+            name, has_value, value = argument[:2], "=", argument[2:]  # the value is attached, as in -p3
         if name in names:
             yield name, value if has_value else next(rest, "")
