@@ -32,7 +32,8 @@ _VERBOSE = re.compile(r"\(\?\w*x")
 def name_matcher(pattern: str) -> Callable[[str], bool]:
     """Returns a function that tells whether a whole name matches.
 
-    Both raise KafkaError INVALID_REGULAR_EXPRESSION, the function if the match takes too long."""
+    Raises KafkaError INVALID_REGULAR_EXPRESSION if the pattern is refused. The returned function raises the same error
+    if a match takes too long."""
     # Imported late: few clients send a pattern.
     import regex
 

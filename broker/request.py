@@ -42,7 +42,7 @@ class Session:
     client_software_version: str = "unknown"
     # The login, to check whether its user was deleted. None for users that are not deleted at run time.
     revocable_login: RevocableLogin | None = None
-    # Serves later logins. None if the login does not expire.
+    # Serves the client's re-authentication on this connection. None if the login does not expire.
     reauthentication: Relogin | None = None
     # True if the request comes from a node itself and not from a client. No client can set it.
     is_internal: bool = False
@@ -128,15 +128,15 @@ class Deferred:
     def abandon(self) -> None:
         """Called when the client has disconnected.
 
-        A subclass that only waits releases what it holds and resolves with None."""
+        If the request only waits for an event, its subclass releases its resources and resolves with None."""
 
     def next_request_arrived(self) -> None:
-        """The client has sent another request, which waits for this response. A subclass may stop waiting early."""
+        """Called when the client's next request is queued behind this one. A subclass may then answer early."""
 
     def node_is_stopping(self) -> None:
-        """The node is shutting down. A subclass that waits for new events stops waiting.
+        """Called when the node begins to shut down.
 
-        One that waits for unfinished work continues."""
+        A request that waits for new events should answer now. One that waits for unfinished work keeps waiting."""
 
     def deliver_to(self, deliver: Callable[[object], None]) -> None:
         """Call `deliver` with the response: now if it is known, otherwise when `resolve` is called."""

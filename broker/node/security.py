@@ -109,7 +109,7 @@ class NodeSecurity:
             return None
 
         def user_of(certificate: bytes) -> str | None:
-            # With SASL, the user is the one who logs in.
+            # With SASL, the user name comes from the login, so the certificate is ignored.
             if not certificate or security.uses_sasl:
                 return ANONYMOUS_NAME
             return security.principal_rules.user_of(subject_of(certificate))

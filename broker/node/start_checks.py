@@ -47,7 +47,7 @@ from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
 
 METADATA, JOURNAL = "metadata", "journal"
-# A start writes a few small files, and the first entries of the metadata log.
+# The free space that a start needs: it writes a few small files, and the first entries of the metadata log.
 FREE_BYTES_MIN = 256 * 1024
 # Names of files that identify a data directory of Apache Kafka.
 KAFKAS_NAMES = frozenset({"__cluster_metadata-0", "bootstrap.checkpoint"})
@@ -134,8 +134,8 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
     refuse_newer_files(filesystem, path, names, found.partitions)
     if found.metadata.cluster_id:
         _check_identity(found, config.node_id)
-        # Only a node without other controllers is checked here. The metadata of any other node may be outdated, so
-        # `Node` checks that one after it has joined its cluster.
+        # Check for unreadable remote logs here only if there are no other controllers. Otherwise the local metadata may
+        # be outdated, so `Node` does this check after it has joined its cluster.
         if stands_alone(config) and (problem := unreadable_remote_logs(found.metadata, config)):
             raise WrongDirectory(problem)
     else:
@@ -149,7 +149,8 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
 def _check_identity(found: DataDirectory, node_id: int) -> None:
     known = found.metadata.cluster_id
     if found.properties is None:
-        # With another directory id, the cluster would take the directory for a new one.
+        # Reuse the registered directory id, if any. With another id, the cluster would take the directory for a new
+        # one.
         registered = found.metadata.brokers.get(node_id)
         directory_id = uuid_text(registered.directory_id if registered and registered.directory_id else new_uuid())
         lines = rf"version=1\ncluster.id={known}\nnode.id={node_id}\ndirectory.id={directory_id}\n"

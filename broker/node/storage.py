@@ -92,7 +92,7 @@ def open_storage(
     if flush == "os" and journal.durable_sequence:
         if logs.offline:
             # The next start replays the whole journal again, including truncations of the previous run. They would
-            # delete records of this run, unless those are in the journal, too.
+            # delete records of this run, unless those are in the journal, too. So this run journals every record.
             flush = "commit"
             logger.warning(
                 "flush=os is not used until the next start: %d offline partitions need the journal. "
@@ -163,9 +163,9 @@ class MetadataOffsetCheckpoint:
         00000000000000001234        an offset of the metadata log, 20 digits
 
     A node sets partitions aside if the metadata does not assign them to it. That is only right if the metadata is newer
-    than the partitions. It is not if `metadata/` was restored from an old backup, or has lost its end: then it lacks
-    new topics. The offset is written before partitions are created. So if the metadata log ends before it at a start,
-    it is old.
+    than the partitions. The metadata is older if `metadata/` was restored from an old backup, or has lost its end: then
+    it lacks new topics. The offset is written before partitions are created. So a metadata log that ends before this
+    offset at a start is too old.
 
     `UNCERTAIN` means that the metadata lacks partitions for such a reason, or that they may belong to another cluster.
     It stays until all partitions in the directory are assigned to this node.

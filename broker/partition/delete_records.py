@@ -55,7 +55,7 @@ class RecordDeletions:
         self._unreplicated: dict[asyncio.Future[None], int] = {}
 
     async def delete_everywhere(self, offset: int, timeout_ms: int) -> int:
-        """Delete the records of all replicas, see `Partition.delete_records_before`."""
+        """Delete the records before `offset` on all live replicas. Returns their lowest log start offset."""
         # Advance the log start even if it is already at `offset`: an earlier request's change may not be durable yet.
         await self.advance_log_start(offset)
         self._on_moved()

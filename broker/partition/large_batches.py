@@ -22,8 +22,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 
 logger = logging.getLogger(__name__)
 
-# Limit of the bytes that wait for validation. Each connection limits the bytes of its own requests, so this limit
-# covers batches whose connections were closed meanwhile.
+# Limit of the bytes that wait for validation. Each connection limits the bytes of its own requests, but its batches
+# stay queued after it is closed. So the queue needs a limit of its own.
 WAITING_BYTES_MAX = 1024 * 1024 * 1024
 
 # Called on the event loop with the result, or the error that refused the batch.

@@ -81,7 +81,8 @@ class Promise:
 class LeaderRole:
     """The state of a partition while this node leads it. The object stays if this node is elected again.
 
-    `committed.progress` is the high watermark: the lowest log end offset of the maximal isr. It never decreases.
+    `committed.progress` is the high watermark: the lowest log end offset of the current and the proposed in-sync
+    replicas (Kafka's maximal isr). It never decreases.
     """
 
     def __init__(
@@ -108,7 +109,8 @@ class LeaderRole:
         self.leader_epoch = -1
         self.partition_epoch = -1
         self.epoch_start_offset = log.log_end_offset
-        # The followers that the high watermark waits for: the maximal isr, and those that are about to join.
+        # The followers that the high watermark waits for: those in the current or the proposed in-sync set, and those
+        # that are about to join.
         self._counted: list[FollowerProgress] = []
         self._joining: frozenset[int] = frozenset()
         self.adopt(assigned, now_ms)
@@ -188,8 +190,9 @@ class LeaderRole:
         return self.committed.advance(rules.committed_end(self.durable_end_offset, self._counted))
 
     def when_log_end_committed(self, waiter: Waiter, deadline_ms: int) -> None:
-        """Run `waiter` when the high watermark reaches the present end of the log, or with an error (monotonic
-        deadline)."""
+        """Run `waiter` when the high watermark reaches the present end of the log.
+
+        If the wait fails, `waiter` gets the error, for example a timeout at `deadline_ms` (monotonic)."""
         if self.under_min_isr:
             waiter(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
         else:
@@ -320,7 +323,7 @@ class LeaderRole:
         self.committed.fail(error)
 
     def least_log_start(self) -> int:
-        """Return the lowest log start offset of the leader and all live followers. Records below it are deleted."""
+        """Return the lowest log start offset of the leader and all live followers. All have deleted earlier records."""
         starts = [
             follower.log_start_offset
             for node_id, follower in self.followers.items()

@@ -1,7 +1,7 @@
 """Appends to mirrored partitions, on the leader and on its followers.
 
-No client waits for these records. So they are synced on a thread before the journal refers to them, and no commit of
-other clients contains a large sync:
+No client waits for these records. So a worker thread syncs them in their segment before the journal refers to them.
+Otherwise the journal would do this large sync, and delay the commits of other clients:
 
     append ──> sync ──> journal ──> durable
 """
@@ -45,7 +45,7 @@ class MirroredRecords:
         self._appended_end = -1
 
     def append(self, records: bytes | memoryview) -> None:
-        """Append whole batches with their offsets. They become durable after `journal`.
+        """Append whole batches with their offsets. To make them durable, call the method `journal`.
 
         Raises KafkaError or StorageError."""
         log, appended_end, self._appended_end = self._partition.log, self._appended_end, -1

@@ -317,7 +317,7 @@ class Partition:
     # --- leading -----------------------------------------------------------------------------------------------
 
     def update_high_watermark(self) -> None:
-        """Move the leader's high watermark if a fetch of a follower, or another in-sync set, allows it."""
+        """Move the leader's high watermark if a follower's fetch or a change of the in-sync set allows it."""
         if self._leader().advance_high_watermark():
             self._high_watermark_moved()
 
@@ -326,7 +326,7 @@ class Partition:
         self.readers.high_watermark_moved()
 
     def when_committed(self, end_offset: int, waiter: Waiter, *, timeout_ms: int | None = None) -> None:
-        """acks=all: run `waiter` when the high watermark reaches `end_offset`, or with an error."""
+        """acks=all: run `waiter` when the high watermark reaches `end_offset`, or with an error if the wait fails."""
         role = self._leader()
         deadline_ms = NO_DEADLINE if timeout_ms is None else self._host.clock.monotonic_ms() + timeout_ms
         role.committed.wait_for(end_offset, waiter, deadline_ms)
@@ -563,7 +563,7 @@ class PartitionHost(LeaderHost, WriterHost, Protocol):
         """Report that the disk refused the appended records. The next append may succeed."""
 
     def run_truncation(self, partition: Partition, steps: TruncationSteps) -> None:
-        """Run the steps of a truncation and report them to `partition`. Its journal entry is durable."""
+        """Run a truncation whose journal entry is already durable, and report the result to `partition`."""
 
     def truncation_finished(self, partition: Partition) -> None:
         """Report that a truncation is durable, so that `partition` may lead again."""

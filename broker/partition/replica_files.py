@@ -4,8 +4,8 @@ The metadata says which replicas have all acknowledged records. A directory may 
 have lost its end. So the broker reports such replicas before it leads anything, and no empty log takes the place of a
 missing one until another replica leads: see `controller/lost_replicas.py`.
 
-Evidence is kept, not inferred again from new files. The checkpoint of the high watermarks keeps the entry of a replica
-that lost records until the replica has all of them again. Otherwise the second start would find nothing missing.
+A detected loss must outlast a restart. So the checkpoint file keeps the old high watermark of a replica that lost
+records until the replica has all of them again. Otherwise the next start would find nothing missing.
 """
 
 from __future__ import annotations
@@ -37,8 +37,9 @@ class ReplicaFiles:
     def __init__(self, logs: LogManager, node_id: int, high_watermarks: Mapping[TopicIdPartition, int]) -> None:
         self._logs = logs
         self._node_id = node_id
-        # An operator may have restored a partition's directory after the node had used a new one in its place. The
-        # restored log must reach the end of that replacement, which may be beyond the checkpointed high watermark.
+        # An operator may have restored a partition's old directory after the node had created a new one in its place.
+        # The restored log has lost records if it ends before the log in that new directory did, whose end may be beyond
+        # the checkpointed high watermark.
         ends = {key: max(end, high_watermarks.get(key, 0)) for key, end in logs.replaced_ends.items()}
         expected = {**high_watermarks, **ends}
         # The replicas that have lost committed records, each with the offset that its log had reached before the loss.
@@ -93,7 +94,7 @@ class ReplicaFiles:
         self._ahead[key] = leader_epoch
         return is_new
 
-    # --- questions -------------------------------------------------------------------------------------------------
+    # --- queries ---------------------------------------------------------------------------------------------------
 
     def must_wait(self, topic: TopicImage, assigned: PartitionImage) -> bool:
         """Whether the missing log of this replica must not be created, because other replicas may have its records."""

@@ -52,8 +52,8 @@ class ReplicaLogs:
         # Called for a replica that returns to this node, once the journal entry that names its new directory is
         # durable. `open` can then create the log.
         self.on_named: Callable[[TopicIdPartition], None] = _open_later
-        # The random ids of the directories that will be created for returning replicas. An id is in `_announced` until
-        # its journal entry is durable, and in `_named` during the call of `on_named`.
+        # The random ids of the directories that will be created for replicas that were on this node before. An id is in
+        # `_announced` until its journal entry is durable, and in `_named` during the call of `on_named`.
         self._announced: dict[TopicIdPartition, int] = {}
         self._named: dict[TopicIdPartition, int] = {}
         # True until the first image is applied. Until then, a replica without a directory has lost it. Afterwards, such
@@ -61,7 +61,7 @@ class ReplicaLogs:
         self._is_starting = True
         # Logs that were created, but whose further set-up in `open` has not succeeded yet. The next `open` repeats it.
         self._unfinished: set[TopicIdPartition] = set()
-        # Replicas whose directory was missing, and whose new creation id must be written to the checkpoint files.
+        # Replicas whose directory was missing, and whose new directory's id must be written to the checkpoint files.
         self._to_name: list[TopicIdPartition] = []
 
     def open(
@@ -115,7 +115,8 @@ class ReplicaLogs:
     def _comes_back(self, topic: TopicImage, assigned: PartitionImage) -> bool:
         """Whether this replica is a follower that had a directory on this node before.
 
-        Its new directory must then wait for a journal entry, see the module docstring. A leader does not wait."""
+        Its new directory is only created once a durable journal entry has that directory's id. After a crash, the node
+        can then distinguish it from an old directory that an operator has restored. A leader does not wait."""
         follows = assigned.leader != self._node_id and len(assigned.replicas) > 1
         is_offline = (topic.name, assigned.partition) in self._logs.offline
         return follows and not is_offline and self._logs.had_directory((topic.topic_id, assigned.partition))
@@ -145,8 +146,8 @@ class ReplicaLogs:
     def _journal_restart(self, log: PartitionLog) -> None:
         """Journal a RESTARTED entry for a replica that this node had before, but whose directory was missing.
 
-        The cause is a crash right after creation, or a lost directory. The journal may still have entries of its former
-        records. They must not be replayed over new ones."""
+        A directory is missing after a crash right after its creation, or because it was lost. The journal may still
+        have the replica's former records. The RESTARTED entry keeps a replay from writing them over new ones."""
         payload = journal_entries.encode_restarted(log.topic_id, log.partition, log.log_start_offset, log.creation_id)
         key = (log.topic_id, log.partition)
         self._durability.append_durably(journal_entries.RESTARTED, payload, partial(self._name_directory, key))
@@ -154,7 +155,8 @@ class ReplicaLogs:
     def _name_directory(self, key: TopicIdPartition) -> None:
         """Write the creation id of this replica's new directory to the checkpoint files, at the end of this iteration.
 
-        The journal already has that id, if there is a journal."""
+        The creation id is a random number that distinguishes the directory from earlier ones of the same replica. The
+        journal already has that id, if there is a journal."""
         if not self._to_name:
             self._end_of_iteration.add(self._name_directories)
         self._to_name.append(key)
@@ -166,7 +168,8 @@ class ReplicaLogs:
     def delete(self, log: PartitionLog, now_ms: int) -> None:
         """Delete the log of a replica.
 
-        The metadata has already confirmed the deletion. If the disk fails here, the next start finds a stray log."""
+        The metadata has already confirmed the deletion. If the disk fails here, the directory stays until the next
+        start."""
         key = (log.topic_id, log.partition)
         try:
             self._logs.delete(log, now_ms)
@@ -179,7 +182,7 @@ class ReplicaLogs:
     def forget_offline(self, topic: TopicImage, assigned: PartitionImage, now_ms: int) -> None:
         """Delete or set aside an offline replica that was deleted or moved.
 
-        The journal has kept its entries until now."""
+        The journal kept the replica's entries while it was offline, and may drop them after this."""
         if not self.offline.forget(topic, assigned.partition):
             return
         key = (topic.topic_id, assigned.partition)

@@ -1,7 +1,7 @@
 """All partitions that have a replica on this node. Creates, deletes and assigns roles to them as the metadata says.
 
 After a restart, the node first waits until the metadata contains this run of the broker. Otherwise it could lead again
-at a leader epoch of its previous run, and that epoch would have two histories.
+at a leader epoch of its previous run, and write different records at offsets that followers already have in that epoch.
 """
 
 from __future__ import annotations
@@ -180,8 +180,8 @@ class PartitionTable:
         with any broker that lags behind the metadata log.
         """
         self._image = image
-        # Remove all deleted topics before the first step ends. The image may already have a new topic of the same name,
-        # and a client must not write to the old one.
+        # Remove all deleted topics before this generator first yields to the event loop. The image may already have a
+        # new topic of the same name, and a client must not write to the old one.
         deleted = [self._forget_topic(topic.topic_id) for topic in delta.deleted_topics]
         for topic in delta.deleted_topics if self._logs.offline else ():
             for assigned in topic.partitions:
@@ -455,8 +455,8 @@ class PartitionTable:
             return None
         if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
-        # While a backup holds the files, the journal must have the records. A backup that begins after this check finds
-        # them in the segments, where they are already written.
+        # While a backup copies the files, the journal must get the records themselves, not references to the segments.
+        # A backup that begins after this check finds them in the segments, where they are already written.
         with self._changing_files() as is_allowed:
             return committer if is_allowed else None
 
@@ -482,4 +482,4 @@ def _keep_proposal(partition: Partition) -> None:
 
 
 def _report_later() -> None:
-    """The callback until `on_report` sets one. It does nothing: the next heartbeat reports the replicas."""
+    """The default callback of `on_report`. Does nothing: the next heartbeat reports the replicas anyway."""

@@ -33,7 +33,7 @@ def truncate_to_leader(
 ) -> None:
     """Truncate the log where it diverges from the leader's, see `truncation_offset`. Raises StorageError.
 
-    Raises LeaderLacksRecords, see `require_accepted`.
+    Raises LeaderLacksRecords if that would delete committed records, and no unclean election has accepted the loss.
     `FollowerRole.on_stored` is called when the truncation is durable."""
     log = partition.log
     offset = log.truncation_offset(truncation_offset(log, leader_epoch, leader_end_offset))
@@ -62,9 +62,9 @@ def require_accepted(partition: Partition, offset: int, leader_high_watermark: i
     accepted that.
 
     The follower then keeps its records. If the leader has committed nothing after `offset`, this replica reports that
-    it can replace the leader, so that nothing is lost. With `flush=os` or `flush=interval`, it also tries that for
-    records above its high watermark. They may be committed, because the stored high watermark may be older than the
-    records that the leader lost in a power failure."""
+    it can replace the leader, so that nothing is lost. With `flush=os` or `flush=interval`, it also offers to replace
+    the leader for records above its own high watermark. They may be committed, because the stored high watermark may be
+    older than the records that the leader lost in a power failure."""
     role, log, high_watermark = partition.following, partition.log, partition.high_watermark
     if role is None or offset >= log.log_end_offset:
         return
@@ -143,9 +143,6 @@ def truncation_offset(log: PartitionLog, leader_epoch: int, leader_end_offset: i
 
 # The result of `diverging_epoch` if the logs do not diverge, as is usual. It is the default object of the response's
 # field, so the codec can skip it without a comparison.
-
-# The usual result: the logs do not diverge. It is the field's default object, so the codec can skip it without a
-# comparison.
 NO_DIVERGENCE = PartitionData().diverging_epoch
 
 

@@ -56,7 +56,7 @@ class RecordWriter:
         self._on_durable = on_durable
         # The offset up to which the log is durable. After recovery, that is its whole length.
         self.durable_end_offset = log.log_end_offset
-        # End offset of the last journal entry.
+        # The end offset of the records that were passed to the journal. They may not be durable yet.
         self._journalled_end_offset = log.log_end_offset
         # Number of truncations. The journal's confirmation of an entry from before a truncation is ignored.
         self._truncation_count = 0
@@ -67,7 +67,8 @@ class RecordWriter:
     def write_out(self) -> bool:
         """Write the appended records to the segment and the journal.
 
-        Returns whether there was anything to write. Raises StorageError if the log has dropped it."""
+        Returns whether there was anything to write. Raises StorageError if the write failed: the log has then dropped
+        the records."""
         log = self._log
         entry = log.write_out_entry()
         if entry:

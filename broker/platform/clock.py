@@ -1,7 +1,7 @@
 """The clock that components get as an argument: wall time for timestamps, monotonic time for waits.
 
-What expires is deleted for good, on all replicas. So it has a time of its own, which does not trust a wall clock that
-was set forward: a mistake of a month would delete all records that are kept for a week.
+Expired data is deleted for good, on all replicas. So expiry uses a separate time, `expiry_ms`, which does not trust a
+large forward jump of the wall clock. A clock set a month ahead would otherwise delete all records kept for a week.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ CONFIRMED_AFTER_MS = 24 * 3600 * 1000
 class ExpiryClock:
     """The clock of a node: a `Clock` that also knows what has expired.
 
-    If the wall clock jumps ahead, `expiry_ms` goes on as before, and follows after a day. A restart trusts the time.
+    If the wall clock jumps ahead by more than a day, `expiry_ms` ignores the jump for one day, or until a restart.
     `uptime_ms` also counts while the machine sleeps."""
 
     def __init__(self, clock: Clock, uptime_ms: Callable[[], int]) -> None:
@@ -44,7 +44,7 @@ class ExpiryClock:
         self._jumped_at_ms: int | None = None
 
     def expiry_ms(self) -> int:
-        """Wall time for decisions about what has expired. Times that are stored come from `now_ms`."""
+        """Wall time for deciding what has expired. Ignores a large forward jump at first. Store only `now_ms`."""
         wall_ms, uptime_ms = self.now_ms(), self._read_uptime_ms()
         expected_ms = self._wall_ms + uptime_ms - self._uptime_ms
         if wall_ms - expected_ms > JUMP_MS_MAX:

@@ -1,7 +1,7 @@
 """Lets two threads share a processor core.
 
-The event loop and the journal's thread hardly ever run at the same time, because Python's interpreter has a lock. They
-pass it to each other several times for each commit, and that takes much longer if the other thread is on another core.
+The event loop and the journal's thread hardly ever run at the same time, because of the GIL. They pass the GIL to
+each other several times for each commit, and that takes much longer if the other thread is on another core.
 Free-threaded Python has no such lock, so there the system chooses the core.
 """
 
@@ -36,7 +36,7 @@ class FollowingThread(WorkerThread):
     def __init__(self, name: str) -> None:
         super().__init__(name)
         self._core = _ANY_CORE
-        # `PyDLL` keeps the interpreter's lock, which is faster for such a short call.
+        # `PyDLL` does not release the GIL, which is faster for such a short call.
         self._current_core: Callable[[], int] = ctypes.PyDLL(None).sched_getcpu
         self._wake_there = self.wake
         self.wake = self._move_and_wake

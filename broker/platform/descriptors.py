@@ -1,8 +1,8 @@
 """Divides the process's file descriptors between storage and connections.
 
 If the journal cannot open its next segment, the whole node stops. Connections are therefore refused long before the
-descriptors run out. If they run out all the same, `DescriptorWatch` logs it once. The event loops do not: uvloop logs
-nothing, and asyncio logs every refused connection.
+descriptors run out. If they run out all the same, `DescriptorWatch` logs it once. The event loop's own logging is of no
+use: uvloop logs nothing, and asyncio logs every refused connection.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from typing import Any
 
 logger = logging.getLogger(__name__)
 
-# Open segment and index files. Active files should stay open: a write to a closed file needs three more system calls.
+# The limit of open segment and index files. Active files should stay open: a write to a closed file needs three more
+# system calls.
 OPEN_FILES_MAX = 4096
 # Reserved for the journals, checkpoints, the event loop and the standard streams.
 OTHER_DESCRIPTORS = 64

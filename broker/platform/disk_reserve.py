@@ -2,8 +2,8 @@
 
     <data>/.reserve     a file without content that occupies the space
 
-The node gives a part of it back when it needs some. From then on, it refuses the records of clients, which would take
-the space at once. That ends when the disk has room for the whole reserve again, and for as much more.
+On a full disk, the node shrinks this file to get free space. From then on, it refuses the records of clients, which
+would use up that space at once. It accepts them again when the disk has room for twice the whole reserve.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ class DiskReserve:
     def release_for_start(self) -> None:
         """Make room for the start of the node.
 
-        Call `restore` after the replay of the journal. Until then, no records are refused, and no space is taken back:
-        the replay may remove records and write them again."""
+        Call `restore` after the replay of the journal. Until then, no records are refused, and the reserve does not
+        grow: the replay may remove records and write them again."""
         with self._lock:
             self._release(keep_bytes=0)
 

@@ -53,7 +53,8 @@ class WorkerThread:
         self._woken: SimpleQueue[None] = SimpleQueue()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._stopping = False
-        # A partial is faster than a method. It is called in every event-loop iteration that appended something.
+        # `wake` is a partial, which is faster than a method. It runs in every event-loop iteration that appended
+        # something.
         self.wake: Callable[[], None] = partial(self._woken.put, None)
 
     def start(self, work: Callable[[], bool]) -> None:

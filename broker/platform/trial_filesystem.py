@@ -1,6 +1,6 @@
-"""Tries something out on a disk without changing it: files are read from the disk, and all changes stay in memory.
+"""A filesystem for dry runs: files are read from the disk, and all changes stay in memory.
 
-Code that repairs what it opens can so find out whether it will succeed. Unchanged parts of files are not copied.
+Code that repairs what it opens can use it to find out whether it will succeed. Unchanged parts of files are not copied.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ class TrialFilesystem:
         return self._disk.modified_ms(path)
 
     def set_modified_ms(self, path: str, modified_ms: int) -> None:
-        """Does nothing: no trial depends on modification times."""
+        """Does nothing: no dry run depends on modification times."""
 
     def make_directory(self, path: str) -> None:
         self._new_directories.add(path)

@@ -493,6 +493,6 @@ class Fetcher:
             self._to_fetch[followed] = None
             self._send_soon()
         else:
-            # Appended batches are not durable yet, such as those before an invalid one. Wait, because a fetch would
-            # acknowledge them.
+            # Some appended batches are not durable yet, for example those that preceded an invalid batch. Delay the
+            # retry, because the next fetch would acknowledge them to the leader.
             followed.retry = self._loop.call_later(BACKOFF_S_MIN, self._retry, followed)

@@ -71,7 +71,7 @@ class Progress:
         self._leader_id = leader_id
         # The leader's high watermark in its last response. -1 before the first response.
         self.leader_high_watermark = -1
-        # The log end offset at the last check, and the last time at which the log grew or had a good reason not to.
+        # The log end offset at the last check, and the last time at which the log grew or was not expected to grow.
         self._checked_end_offset = -1
         self._moved_s = 0.0
         self._is_stalled = False
@@ -82,7 +82,7 @@ class Progress:
         return 0 <= self._checked_end_offset < self._partition.log.log_end_offset < self.leader_high_watermark
 
     def check(self, why_waiting: str, *, now_s: float, limit_s: float) -> str:
-        """Returns where and why the partition has been stalled for `limit_s`. Empty if it has not.
+        """Describe the stall if the log has not grown for `limit_s`. Returns "" if the partition is not stalled.
 
         `why_waiting` is empty if the partition has all records, or has a good reason to wait."""
         end_offset = self._partition.log.log_end_offset

@@ -3,7 +3,7 @@
 Changes that come during a request go into the next one.
 
 A proposal stays open until there is a definite result: the controller's response, or newer metadata of the partition.
-Until then the leader's high watermark waits for the replicas of both sets.
+Until then the leader's high watermark waits for the replicas of both the current and the proposed in-sync set.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class IsrProposals:
         self._sending: asyncio.Task[None] | None = None
 
     def add(self, partition: Partition) -> None:
-        """Send the proposal of `partition`."""
+        """Queue the in-sync set that the leader of `partition` proposes, for the next AlterPartition request."""
         self._partitions[partition] = None
         if self._sending is None:
             self._sending = self._loop.create_task(self._send(), name="isr-changes")

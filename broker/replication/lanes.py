@@ -13,7 +13,8 @@ from millstream.broker.replication.fetch_session_handler import FetchBounds
 from millstream.broker.replication.fetcher import Append, FetcherLimits
 from millstream.protocol.errors import KafkaError
 
-# The size limit of a fetch response for mirrored partitions. The event loop appends a whole response without a pause.
+# The size limit of a fetch response for mirrored partitions. It limits how long other clients wait, because the event
+# loop appends a whole response without a pause.
 BULK_RESPONSE_BYTES_MAX = 4 * 1024 * 1024
 
 

@@ -3,7 +3,8 @@
     background round, command ──> check ──damage──> repair ──fails──> again after a pause
     report of a follower, failed read ──┘
 
-A check reads on a worker thread, in small steps. Only the background round has a limit on its rate.
+A check reads on a worker thread, in small steps. The background round is the periodic check of all segments. Only that
+round has a limit on its read rate.
 """
 
 from __future__ import annotations
@@ -208,7 +209,7 @@ class LogChecks:
         is_left = bool(segment.damage) and log.segments.has(segment)
         return Checked(segment.log_path, size_bytes, next_offset, damage, problem if is_left else "")
 
-    # --- damage of leaders -------------------------------------------------------------------------------------------
+    # --- reporting damaged records to the leader ---------------------------------------------------------------------
 
     def leader_sent_damage(self, partition: Partition, leader_id: int) -> None:
         """Report to the leader that its records after the end of this follower's log are damaged."""

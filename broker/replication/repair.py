@@ -1,10 +1,10 @@
 """One attempt to repair the damaged segments of a replica with the batches of the other replicas.
 
 1. Each damage is filled with the same batches from any replica that has them. The rest of the segment is kept.
-2. In a compacted log, the others may have removed or rewritten these batches. A part of their log need not fit to the
-   rest of this one: one of them may have dropped a tombstone whose record the other still has. So all closed segments
-   are copied again from one replica that has no damage.
-3. If an operator has given the records up, a damage gets what is left of them, which may be nothing.
+2. In a compacted log, other replicas may have removed or rewritten these batches. Mixing two logs is unsafe: one
+   may have dropped a tombstone whose record the other still has. So all closed segments are copied again from one
+   replica that has no damage.
+3. If an operator has accepted the loss of records, a damaged range gets the batches that remain, which may be none.
 
 A replica whose log diverges from this one, for example after an unclean election, only helps with step 1.
 """
@@ -92,7 +92,7 @@ class Repair:
         self._truncations = self._log.segments.truncations
         # By node id: why that replica could not supply the damaged range that was tried last.
         self._refusals: dict[int, str] = {}
-        # The node ids of replicas that have committed the offsets of that damaged range, but with different batches.
+        # The node ids of replicas that have committed the last tried damaged range, but with different batches.
         self._differing: list[int] = []
         # The end offsets of ranges that other replicas have reported as damaged on their side, too. `_lacks_answer` is
         # True if one of the replicas could not be reached.
@@ -142,12 +142,13 @@ class Repair:
             reasons = [f"node {node_id} {reason}" for node_id, reason in sorted(self._refusals.items())]
             raise NotRepaired(", ".join(reasons) or "no other replica is available")
 
-    # --- the same batches --------------------------------------------------------------------------------------------
+    # --- filling damaged ranges --------------------------------------------------------------------------------------
 
     async def _fill_segment(self, segment: Segment, disk: Disk, *, gives_up: bool) -> bool:
         """Replace a segment by one whose damaged ranges are filled from other replicas.
 
-        Returns False without any change if the batches of a damage are not available."""
+        Returns False without any change if the batches of a damaged range are not available. `gives_up`: an operator
+        has accepted the loss of records, so gaps may remain."""
         self._require_unchanged([segment])
         if self._log.recovery_point < self._log.segment_end_offset(self._log.segments.index_of(segment.base_offset)):
             raise NotRepaired("the segment is not synced yet")
@@ -157,8 +158,8 @@ class Repair:
             return False
         with self._discarding([new]):
             await in_worker(new.begin)
-            # Try the first damaged range on the empty file: most attempts that fail should do so before a whole segment
-            # is copied.
+            # Test whether the first damaged range can be filled, then begin the file again. A hopeless attempt thus
+            # fails before the intact part of the segment is copied.
             if damage[0].position > READ_BYTES_MAX and not await self._fill(new, damage[0], gives_up=gives_up):
                 return False
             await in_worker(new.begin)
@@ -228,7 +229,8 @@ class Repair:
         self._require_unchanged([])
         if await in_worker(looks_compacted, disk, log.active.log_path, log.active.base_offset, log.active.size_bytes):
             self._require_unchanged([])
-            # The active segment has compacted batches, from a catch-up. Close it, so that it is replaced, too.
+            # The active segment has batches that were already compacted when this replica fetched them. Close it, so
+            # that it is replaced, too.
             log.roll()
         segments, end_offset = log.segments[log.segments.index_of(log.log_start_offset) : -1], log.active.base_offset
         await self._upkeep.prepare_replacement(log)
@@ -270,7 +272,7 @@ class Repair:
                 aborted += decode_aborted(bytes(response.aborted_transactions))
         await in_worker(new.finish, aborted)
 
-    # --- both --------------------------------------------------------------------------------------------------------
+    # --- helpers for filling ranges and copying segments -------------------------------------------------------------
 
     async def _read(self, node_id: int, offset: int, end_offset: int) -> AsyncGenerator[ReadReplicaResponse, None]:
         """Yields the batches of a replica between two offsets, with verified checksums. Raises _Unsuitable."""
@@ -340,7 +342,7 @@ class Repair:
 
     @contextmanager
     def _discarding(self, news: list[NewSegment]) -> Iterator[None]:
-        """Remove the new files that the block has not put in place."""
+        """After the `with` block, remove the files of those new segments that have not replaced an old one."""
         try:
             yield
         except (Exception, asyncio.CancelledError):
@@ -351,7 +353,7 @@ class Repair:
     def _discard(self, news: list[NewSegment]) -> None:
         # A failed log keeps the new files: the next start completes or undoes the swap.
         if not self._log.failure:
-            with suppress(StorageError):  # the next start or repair removes them
+            with suppress(StorageError):  # the next start or repair removes leftover files
                 for new in news:
                     new.discard()
 

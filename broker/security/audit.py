@@ -42,7 +42,7 @@ class Decisions:
     def log(
         self, principal: str, host: str, operation: str, resource: str, name: str, *, api: str, rule: Callable[[], str]
     ) -> None:
-        """Log a decision, at most once per period.
+        """Log a decision, unless the same line was already logged in the current period of `PERIOD_MS`.
 
         `rule` returns the reason, and is only called if a line is written."""
         now_ms = self._clock.monotonic_ms()

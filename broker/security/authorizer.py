@@ -138,7 +138,7 @@ class Authorizer:
     def allows_for_any(self, principal: str, host: str, operation: Operation, resource: Resource) -> bool:
         """Whether a resource can exist for which `allows` is true (KIP-679).
 
-        As in Kafka, an implied operation is not sufficient."""
+        As in Kafka, implied operations do not count here: an entry for READ does not allow DESCRIBE."""
         if principal in self._super_users:
             return True
         host = canonical_host(host)
@@ -168,7 +168,7 @@ class _Entries:
 
     @property
     def cover_everything(self) -> bool:
-        """Whether every possible resource has an entry."""
+        """Whether there is an entry for the name `*`, which matches every resource of this type."""
         return WILDCARD in self._literal
 
     def of(self, name: str) -> Iterator[Acl]:
