@@ -53,7 +53,7 @@ def put_uvarint(out: bytearray, value: int) -> None:
 
 
 def uvarint(value: int) -> bytes:
-    """Encode an unsigned varint of at least 128. Two and three bytes are the common sizes."""
+    """Encode `value`, which must be at least 128, as an unsigned varint. Most results have two or three bytes."""
     if value < 1 << 14:
         return (value & 0x7F | value << 1 & 0x7F00 | 0x80).to_bytes(2, "little")
     if value < 1 << 21:
@@ -92,7 +92,7 @@ def read_long_view(buf: memoryview, pos: int) -> tuple[memoryview, int]:
 
 
 def read_long_nullable_view(buf: memoryview, pos: int) -> tuple[memoryview | None, int]:
-    """Like `read_long_view`, but nullable. Lengths of two bytes are decoded here, because most record sets have one."""
+    """Like `read_long_view`, but nullable. Has a fast path for two-byte lengths, which most record sets have."""
     first = buf[pos]
     if first == 0:
         return None, pos + 1

@@ -34,7 +34,7 @@ _unpack_index = _COUNT.unpack_from
 _unpack_head = _HEAD.unpack_from
 _unpack_one_partition = Struct(">iii").unpack_from  # partition count, index, size of the records
 _unpack_flexible_head = Struct(">BhiBB").unpack_from  # `_FLEXIBLE_HEAD`, topic count + 1, length of the name + 1
-_unpack_flexible_partition = Struct(">BiBB").unpack_from  # partition count + 1, index, two bytes of the size + 1
+_unpack_flexible_partition = Struct(">BiBB").unpack_from  # partition count + 1, index, records size + 1 (varint)
 _NO_TAGGED_FIELDS = bytes(3)  # after the partition, the topic and the request
 
 # (index, start of the records, end of the records)
@@ -60,7 +60,7 @@ def read_produce(data: bytes, position: int, end: int, version: int) -> ProduceS
 
 
 def _read_fixed(data: bytes, position: int, end: int, version: int) -> ProduceSpans | None:
-    """Read v3 to v8. `data` may continue after `end`, so the final position is compared with it."""
+    """Read a request of v3 to v8. `data` may continue after the request, so parsing must finish exactly at `end`."""
     no_transactional_id, acks, timeout_ms, topic_count, name_size = _HEAD.unpack_from(data, position)
     if no_transactional_id != -1 or topic_count <= 0:
         return None
@@ -108,7 +108,7 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
         if not 0 < partition_count <= PARTITIONS_MAX or at > end:
             return None
         spans: list[PartitionSpan] = []
-        # Hot path, as above. Most small batches have a size of two bytes.
+        # Hot path: once per partition. The size of a small batch is usually a two-byte varint, which is decoded inline.
         for _ in range(partition_count):
             (index,) = _unpack_index(data, at)
             low, high = data[at + 4], data[at + 5]
@@ -131,7 +131,10 @@ def _read_flexible(data: bytes, position: int, end: int, version: int) -> Produc
 
 
 def _compact_length(data: bytes, position: int) -> tuple[int, int]:
-    """Read an unsigned varint of up to five bytes. Returns it minus one, and the next position; -1 if it is longer."""
+    """Read a compact length (an unsigned varint of length + 1). Returns the length and the next position.
+
+    The length is -1 for null, or if the varint has more than five bytes.
+    """
     length = shift = 0
     for at in range(position, position + 5):
         byte = data[at]
@@ -143,7 +146,7 @@ def _compact_length(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _is_zstd(data: bytes, start: int, end: int) -> bool:
-    """Whether the attributes of the batch in `data[start:end]` name that codec."""
+    """Whether the attributes of the batch in `data[start:end]` name zstd as its codec."""
     return start + 22 < end and data[start + 22] & 7 == 4
 
 

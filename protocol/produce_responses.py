@@ -56,7 +56,11 @@ def one_batch_response(
 
 @lru_cache(_LAYOUTS_MAX)
 def _one_batch_layout(version: int, topic: bytes) -> tuple[Callable[..., bytes], int, bytes, bytes]:
-    """How to pack the frame, its size field, and the constant bytes before and after the numbers of the partition."""
+    """The parts of a one-partition response that depend only on the version and the topic.
+
+    Returns the pack function, the value of the frame's size field, and the constant bytes before and after the
+    partition's index and offsets.
+    """
     _, head, size = _one_topic_layout(version, topic, 1)
     numbers = f">ii{len(head)}si2xqq" + ("" if version < 5 else "q")
     tail = bytes(produce_response(version, 0, [(topic, [0, 0, 0, 0])])[calcsize(numbers) :])
@@ -66,7 +70,10 @@ def _one_batch_layout(version: int, topic: bytes) -> tuple[Callable[..., bytes],
 def _packed(
     version: int, layout: Struct, before: tuple[int | bytes, ...], start: int, numbers: AppendedNumbers
 ) -> bytes | bytearray:
-    """Pack `before`, which takes `start` bytes, and the partitions. Then set the bytes that `layout` leaves zero."""
+    """Pack the values in `before` and then the partitions. The partitions begin at byte `start`.
+
+    From v8 on, `layout` leaves each partition's record errors and error message zero. This function fills them in.
+    """
     if version < 8:
         if version < 5:
             del numbers[3::4]
@@ -78,7 +85,8 @@ def _packed(
         end = start + 36 * count
         packed[start + 34 : end : 36] = packed[start + 35 : end : 36] = b"\xff" * count
     else:
-        # The same in compact form: an array length of 0 + 1, a string length of -1 + 1, and no tagged fields.
+        # No record errors, error message or tagged fields. In compact form, only the empty array's length (1) is not
+        # zero.
         packed[start + 30 : start + 33 * count : 33] = b"\1" * count
     return packed
 
@@ -116,7 +124,7 @@ def _topic_head(version: int, topic: bytes, count: int) -> bytes:
 
 
 def _partitions_format(version: int, count: int) -> str:
-    """The format of the partitions.
+    """The `struct` format string for `count` partitions of a response.
 
     The fields are index, error code 0, base offset, log append time, log start offset and those of newer versions.
     """

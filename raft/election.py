@@ -115,7 +115,7 @@ def start_election(state: RaftState, *, transfer: bool) -> None:
 
 
 def _prepare_election(state: RaftState) -> None:
-    """Clear the leader and the votes, and give the candidate its full time to win."""
+    """Clear the leader and the votes, and restart the election timer."""
     if state.leader != NO_NODE:
         state.leader = NO_NODE
         reads.leader_changed(state)

@@ -41,7 +41,7 @@ VERSION = 1
 VERSION_WITH_TERMS = 2
 
 _Encode = Callable[[Any], bytes]
-# Arguments: term, sender, recipient, buffer and the position of the body in it. Returns the end of the body, too.
+# A decoder takes (term, sender, recipient, buffer, start of the body) and returns (message, end of the body).
 _Decode = Callable[[int, int, int, bytes, int], tuple[Message, int]]
 
 _HEADER = Struct(">BBqii")

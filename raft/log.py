@@ -28,7 +28,7 @@ from millstream.raft.storage import Storage, limit_bytes
 class ConflictingHistory(Exception):
     """The leader lacks entries that this node knows to be committed.
 
-    Raft excludes this as long as nodes keep their disks. It happens if most voters run on old copies of them.
+    This cannot happen while nodes keep their data. It can happen if most voters were restored from old disk copies.
     """
 
 
@@ -117,7 +117,7 @@ class RaftLog:
         return last_term > committed_term or (last_term == committed_term and last_index >= self.committed)
 
     def check_committed(self, index: int, term: int) -> None:
-        """Raises ConflictingHistory if the leader has another entry at `index` than the one that is committed here."""
+        """Raise ConflictingHistory if the leader's entry at `index`, of `term`, differs from one committed here."""
         if index > self.committed:
             return
         own_term = self.term(index)
@@ -137,8 +137,8 @@ class RaftLog:
         index, own_term = self.committed, self.term(self.committed) or 0
         term = next((term for first, term in reversed(snapshot.terms) if first <= index), None)
         if term is None:
-            # `snapshot.terms` does not reach back to that entry. Terms never decrease within a log, so there is still a
-            # conflict if this node's term is higher than the snapshot's oldest known one.
+            # The snapshot does not record the term of the entry at `index`, only those of later entries. Terms never
+            # decrease within a log, so it is a conflict if `own_term` is higher than the oldest recorded term.
             term = min(own_term, snapshot.terms[0][1] if snapshot.terms else snapshot.term)
         if term != own_term:
             raise ConflictingHistory(f"entry {index} of the leader has term {term}, but another one is committed here")

@@ -72,8 +72,8 @@ class SnapshotMetadata:
     `checksum` covers the whole content. Two snapshots with equal metadata have identical content, so a transfer can be
     resumed from another node.
 
-    `terms`: the first index and the term of each leader's entries, oldest first. It has the last `storage.TERMS_MAX`,
-    and may begin later, because former versions did not record it.
+    `terms` has a pair (first index, term) for each term with entries in the snapshot, oldest first. It keeps at most
+    the last `storage.TERMS_MAX` pairs. Terms from snapshots of older Millstream versions are missing.
     """
 
     index: int = 0
@@ -123,7 +123,7 @@ class VoteResponse:
 
 @dataclass(slots=True)
 class AppendRequest:
-    """§5.3: `entries` directly follow the entry at `previous_index`."""
+    """§5.3: the leader asks a member to append `entries` directly after the entry at `previous_index`."""
 
     term: int
     sender: int

@@ -59,7 +59,8 @@ class RaftNode:
     """One Raft node, driven by the loop in the package docstring.
 
     `jitter(n)` returns a random integer in [0, n). `term_min()` returns the lowest term that a new leader may have now.
-    If that value grows with time, nodes that were restored from old copies of their disks cannot reuse a term."""
+    Nodes restored from old copies of their disks have forgotten the latest terms. If `term_min()` grows with time, they
+    cannot use those terms a second time."""
 
     def __init__(
         self,
@@ -159,7 +160,9 @@ class RaftNode:
         if state.configurations.current_index > state.log.committed:
             raise Refused(Refusal.PENDING_CHANGE, state.leader)
         if not state.has_committed_in_term():
-            # Correction of 2015 to thesis §4.1: an uncommitted change of an earlier leader may exist on other nodes.
+            # Other nodes may hold an uncommitted configuration change of an earlier leader, whose majority need not
+            # overlap with the new one. Committing an entry of this term rules that out (2015 correction to thesis
+            # §4.1).
             raise Refused(Refusal.TERM_NOT_COMMITTED, state.leader)
         try:
             configuration = apply_changes(state.configurations.current, changes)
@@ -242,8 +245,8 @@ class RaftNode:
             return None
         self._number += 1
         ready = Ready(self._number, soft_state=soft)
-        # The stored commit index must not be ahead of the durable entries. After a crash, the entries of this Ready may
-        # be missing, and older entries of another leader may be at their indexes.
+        # `hint` is the commit index to store. It must cover only entries that are already durable. After a crash, the
+        # entries of this Ready may be missing, and older entries at the same indexes would wrongly count as committed.
         hint = max(last.committed, min(log.committed, log.stable_index))
         if changed_vote or hint != last.committed:
             self._last_hard_state = ready.hard_state = HardState(state.term, state.voted_for, hint)
@@ -282,7 +285,7 @@ class RaftNode:
         return self._last_soft_state
 
     def advance(self, ready: Ready) -> None:
-        """Report that the driver has processed the oldest pending Ready, up to step 4 of the loop."""
+        """Report that the driver has persisted, sent and applied the contents of the oldest pending Ready."""
         assert self._pending_readies, "advance() was called without a pending Ready"
         oldest = self._pending_readies.popleft()
         assert oldest is ready, f"Ready {oldest.number} must be advanced before {ready.number}"
@@ -339,7 +342,8 @@ def _respond_to_lower_term(state: RaftState, message: Message) -> None:
     if isinstance(message, VoteRequest):
         state.send(VoteResponse(state.term, state.id, message.sender, False, message.pre_vote))
     elif isinstance(message, VoteResponse):
-        # A late response to this node's pre-vote has the lower term, but may still say `must_not_lead`.
+        # Even a response with an old term can report that this node lacks committed entries (`must_not_lead`). The node
+        # must then give up its election.
         election.give_up_if_incomplete(state, message)
     elif type(message) in _FROM_LEADER:
         state.send(AppendResponse(state.term, state.id, message.sender, 0))

@@ -95,7 +95,10 @@ def confirm(state: RaftState) -> None:
 
 
 def stop_leading(state: RaftState) -> None:
-    """Fail this node's own reads. Followers detect the new leader or reach their deadline."""
+    """Drop all pending reads when the leader steps down, and report its own reads as failed.
+
+    Followers get no response. They fail their forwarded reads when the leader changes or the reads time out.
+    """
     own = [read_id for requester, read_id in state.reads_unsent + state.reads_postponed if requester == state.id]
     own += [read_id for _, requester, read_id, _ in state.reads_unconfirmed if requester == state.id]
     state.read_states.extend(ReadState(read_id, None) for read_id in own)

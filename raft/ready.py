@@ -106,7 +106,7 @@ class Refusal(Enum):
 
 
 class Refused(Exception):
-    """The node rejected a request without any effect. `leader` is the node to try next, or NO_NODE."""
+    """The node rejected a request and changed nothing. `leader` is the node to try next, or NO_NODE."""
 
     def __init__(self, reason: Refusal, leader: int, detail: str = "") -> None:
         super().__init__(detail or reason.value)

@@ -70,7 +70,7 @@ def send_append(state: RaftState, node_id: int, progress: Progress, *, even_if_e
     if previous_term is None:
         return snapshots.start_transfer(state, node_id, progress)
     entries: list[Entry] = []
-    # If the window is full, send an empty message. The response shows whether the earlier messages were lost.
+    # If too many appends are unacknowledged, send one without entries. Its response shows whether they were lost.
     if progress.state is not ProgressState.REPLICATE or not progress.inflights.is_full():
         available = log.entries(first, log.last_index + 1, config.append_bytes_max)
         if available is None:
@@ -198,7 +198,9 @@ def send_timeout_now_if_caught_up(state: RaftState) -> None:
 def handle_append_request(state: RaftState, message: AppendRequest) -> None:
     """Append the leader's entries, or reject them if the previous entry does not match.
 
-    Acknowledges only what the message shows to be equal, also below the commit index. Raises ConflictingHistory.
+    The response acknowledges the log only up to the message's last entry, even if this node has committed more. Later
+    entries were not compared with the leader's.
+    Raises ConflictingHistory if the message contradicts a committed entry.
     """
     log = state.log
     previous_index, entries = message.previous_index, message.entries
@@ -233,8 +235,8 @@ def _append_from_leader(state: RaftState, entries: list[Entry]) -> None:
 def handle_heartbeat(state: RaftState, message: Heartbeat) -> None:
     log = state.log
     if message.committed > log.last_index:
-        # The leader announces only entries that this node has acknowledged. They are gone, so the disk was replaced.
-        # Report this with `lost_data`.
+        # A heartbeat's commit index covers only entries that this node has acknowledged. The log no longer has all of
+        # them, so the disk was replaced. Report this with `lost_data`.
         state.send(
             AppendResponse(state.term, state.id, message.sender, message.committed, True, log.last_index, 0, True)
         )

@@ -53,8 +53,9 @@ def handle_response(state: RaftState, message: SnapshotResponse) -> None:
     if message.position == progress.snapshot_position:
         return
     if message.position < progress.snapshot_position and not progress.chunk_was_repeated:
-        # An outdated response. Following it would start a second stream of chunks. If the member really has less data,
-        # because it restarted, it responds in the same way when the chunk is sent again.
+        # The member asks for an earlier position, so the response is probably outdated. Sending from there would start
+        # a second stream of chunks. If the member really lost its chunks in a restart, it asks again after the current
+        # chunk is resent, and the leader then goes back.
         return
     progress.chunk_was_repeated = False
     progress.snapshot_position = message.position

@@ -130,7 +130,7 @@ class RaftState:
         self.incoming_snapshot: SnapshotMetadata | None = None
         self.incoming_position = 0
         self.incoming_chunks: list[SnapshotChunk] = []
-        # Outgoing messages: sent immediately, or after the next Ready is durable.
+        # Outgoing messages. `early_messages` may be sent at once, `messages` only after the next Ready is durable.
         self.early_messages: list[Message] = []
         self.messages: list[Message] = []
 
@@ -235,7 +235,7 @@ class Proposals:
         return proposal_id
 
     def committed(self, entries: list[Entry]) -> None:
-        """Settle the proposals for these committed entries. Calls pass consecutive entries."""
+        """Record the outcome of the proposals at these entries' indexes. The caller must skip no committed entry."""
         pending = self._pending
         if not pending:
             return

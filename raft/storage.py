@@ -24,7 +24,7 @@ TERMS_MAX = 256
 
 
 class Storage(Protocol):
-    """Persistent state of a Raft node. Ranges include both ends, except that `end` is exclusive."""
+    """Persistent state of a Raft node. An index named `first` or `last` is inclusive, and `end` is exclusive."""
 
     def hard_state(self) -> HardState: ...
 

@@ -172,7 +172,8 @@ class JournalDirectory:
 # Allocating blocks without writing them does not help: the file system still records metadata at the first write. The
 # file keeps a `.spare` name until a segment uses it. After a crash, it is deleted when the journal opens.
 
-# Bytes written and synced per step. A commit at that moment waits for the step, so the step must be short.
+# A spare is filled with zeros in pieces of this size, each with its own sync. A concurrent commit has to wait for that
+# sync, so the pieces are small.
 PIECE_BYTES = 256 * 1024
 
 

@@ -102,7 +102,7 @@ def build_frame(queue: deque[QueuedEntry], first_sequence: int, *, bytes_max: in
     """
     pieces: list[Buffer] = []
     body_bytes = count = 0
-    # Hot path: the event loop cannot run while this loop holds the GIL.
+    # Hot path: keep this loop short. It runs on the committer thread and holds the GIL, which stalls the event loop.
     while True:
         kind, parts = queue.popleft()
         length = sum(map(len, parts))

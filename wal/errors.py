@@ -53,7 +53,7 @@ def sync_error(error: OSError, action: str, path: str) -> StorageError:
 def storage_error(error: OSError, action: str, path: str) -> StorageError:
     """Translate an `OSError` into a `StorageError` with a readable message.
 
-    `action` is the operation that failed, such as "write". `path` is the file or directory.
+    The message names the failed `action`, such as "write", and the file or directory `path`. It suggests a remedy.
     """
     name = errno.errorcode.get(error.errno or 0, "unknown error")
     advice = _ADVICE.get(error.errno or 0, "check the system log")

@@ -33,11 +33,12 @@ BUFFERS_PER_WRITE_MAX = 1024
 # the event loop is busy. 0 on systems without this flag, which need two calls.
 _WRITE_DURABLY_FLAG: int = getattr(os, "RWF_DSYNC", 0)
 
-# Errors from file systems that do not support the flag (FUSE, 9p, some sandboxes). Nothing was written.
+# The errors of a write with RWF_DSYNC on file systems that do not support this flag (FUSE, 9p, some sandboxes). Such a
+# write has written nothing.
 _FLAG_UNKNOWN = frozenset({errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS})
 
-# Makes macOS write its data to the disk. Its fsync leaves them in the cache of the disk, where a power failure can
-# delete them. None on other systems.
+# The fcntl command that makes data durable on macOS, or None on other systems. fsync on macOS leaves the data in the
+# disk's cache, where a power failure can lose it.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 
 # Errors from file systems that do not support F_FULLFSYNC, such as network shares.
@@ -61,7 +62,7 @@ def _write_joined(fd: int, buffers: Sequence[Buffer], position: int) -> int:
 # The calls that sync a directory and a file's data. macOS needs F_FULLFSYNC for both. Without fdatasync, fsync is used.
 _sync_names: Callable[[int], None] = os.fsync if _FULL_SYNC is None else _sync_fully
 sync_data: Callable[[int], None] = getattr(os, "fdatasync", os.fsync) if _FULL_SYNC is None else _sync_fully
-# Some Pythons for macOS were built for versions without `pwritev`.
+# Some Python builds for macOS lack `os.pwritev`. The fallback joins the buffers before it writes them.
 _pwritev: Callable[[int, Sequence[Buffer], int], int] = getattr(os, "pwritev", _write_joined)
 
 

@@ -34,25 +34,27 @@ from millstream.wal.segment_file import (
     read_frames,
 )
 
-# Makes data in other files durable. Raises StorageError.
+# A callback that syncs the data in other files to which a journal entry refers. It raises StorageError on failure.
 Sync = Callable[[], None]
 
 
-# How many optional entries (see `enqueue_reference`) may be acknowledged before they are written.
+# An optional entry (see `enqueue_reference`) may be acknowledged before it is written to the journal. This is the
+# maximum number of entries in that state.
 _OPTIONAL_ENTRIES_MAX = 32
 
 # Trimmed segments above this many times `segment_bytes` (they hold one huge commit) are deleted, not kept as spares.
 _SPARE_SIZE_FACTOR_MAX = 2
-# Trimmed segments smaller than `segment_bytes` divided by this are deleted, not kept as spares. A segment stays that
-# small if the journal left it early for a zero-filled spare.
+# A trimmed segment is deleted instead of reused if it is smaller than `segment_bytes` divided by this. Such small
+# segments arise when the journal switches to a zero-filled file before the active segment is full.
 _SPARE_SIZE_DIVISOR_MAX = 8
 
-# Prepare a spare only for a journal in use: after its segment has grown by this size, or by this part of a segment.
+# A spare is a file that the next segment overwrites. An idle journal needs none, so a zero-filled spare is created only
+# after the active segment has grown by this many bytes, or by `segment_bytes` divided by the divisor.
 _PREPARE_AFTER_BYTES = 256 * 1024
 _PREPARE_AFTER_SEGMENT_DIVISOR = 4
-# Maximum size of the prepared spare. Larger segments grow beyond it.
+# The maximum size of a zero-filled spare. A segment that needs more space extends the file.
 _PREPARED_BYTES_MAX = 64 * 1024 * 1024
-# Prepare a spare only if the disk has at least this many times its size free.
+# Create a zero-filled spare only if the free disk space is at least this many times the spare's size.
 _FREE_FACTOR_MIN = 8
 
 
@@ -94,19 +96,21 @@ class Journal:
         self._next_sequence = recovered.next_sequence
         self._queue: deque[QueuedEntry] = deque()
         self._failure: str | None = None
-        # For each queued entry of `enqueue_reference`: its sequence, the sync that must run before it is written, and
-        # the size of the data it refers to.
+        # The queued entries that describe data in other files (`enqueue_reference`). Each item has the entry's
+        # sequence, the function that syncs the data, and the size of the data.
         self._references: deque[tuple[int, Sync, int]] = deque()
         # The sequence of the newest entry that is not optional, and so must be written before it is acknowledged.
         self._required_sequence = 0
         # The sequence of the newest entry that was acknowledged because the data that it refers to is synced (see
         # `enqueue_reference`). The entry itself may not be written yet.
         self._synced_sequence = 0
-        # Size of the synced data whose entries are not written yet.
+        # Bytes of data in other files that are synced, while the journal entries that refer to them are not written
+        # yet.
         self._unwritten_bytes = 0
         # The sequence after which a new segment must begin. `end_segment` sets it.
         self._last_of_segment = 0
-        # A spare is prepared only once. Afterwards trimmed segments serve as spares.
+        # Whether a zero-filled spare (a file for the next segment) may still be created. One is enough, because later
+        # segments reuse the files of trimmed ones.
         self._may_prepare = limits.spare_segments_max > 0
         self._new_spare: ZeroFilledSpare | None = None
 
@@ -159,12 +163,12 @@ class Journal:
     def enqueue_reference(
         self, kind: int, parts: Sequence[Buffer], sync: Sync, referenced_bytes: int, *, is_optional: bool = False
     ) -> int:
-        """Like `enqueue`, for an entry that describes data in other files. The entry is written after `sync` has
-        returned, so a reader of the entry can rely on the data.
+        """Like `enqueue`, for a reference: an entry that describes data in other files.
 
-        `sync` runs on the committer thread, once for each commit that has such entries with an equal `sync`.
-        The data must be written before this call. An optional entry may be lost although it was acknowledged: the data
-        can be found without it. This saves waiting for a second sync.
+        The caller must have written the data. `sync` makes it durable before the entry is written, so a reader of the
+        entry can rely on the data. Entries of one commit with an equal `sync` share one call, on the committer thread.
+        Set `is_optional` if the data can be found without the entry. The entry may then be acknowledged as soon as the
+        data is synced, without waiting for the journal's own sync, and a crash may lose it.
         """
         if self._failure is not None:
             raise JournalPoisoned(self._failure)
@@ -247,14 +251,15 @@ class Journal:
         active = self._active
         try:
             if has_references and active.version < REFERENCES_VERSION:
-                # Begin a segment with the newer format version. Versions of this program that do not know references
-                # then refuse the journal instead of misreading it.
+                # The frame has entries that refer to data in other files, which need the newer segment format. Older
+                # Millstream versions then refuse the journal instead of misreading it.
                 active = self._roll(REFERENCES_VERSION)
-                # Allow another zero-filled spare: the segment that just ended may have used up the first one.
+                # The segment that just ended may have used up the zero-filled spare file, so allow `prepare` to create
+                # another.
                 self._may_prepare = self.limits.spare_segments_max > 0
             elif not active.is_empty and self._must_roll(active, frame):
-                # If references are in use, give the new segment their format version. Otherwise the next reference
-                # would force another roll.
+                # Entries that refer to data in other files need a segment with REFERENCES_VERSION. If the journal is
+                # receiving such entries, use that version now. Otherwise the next one would force another roll.
                 will_refer = has_references or active.referenced_bytes > 0
                 active = self._roll(REFERENCES_VERSION if will_refer else FORMAT_VERSION)
             active.write_frame(frame)
@@ -332,8 +337,8 @@ class Journal:
     def trim(self, below_sequence: int) -> int:
         """Remove segments whose entries are all below `below_sequence`. Returns the number of removed segments.
 
-        Trimming thread only. Never removes the active segment. The removal is durable on return. After a crash, only
-        the oldest of these segments may be gone.
+        Trimming thread only. Never removes the active segment. The removal is durable on return. Segments are removed
+        oldest first, so a crash during the call leaves no gap in the journal.
         """
         segments, active = self._segments()
         starts = [segment.first_sequence for segment in segments]

@@ -29,9 +29,10 @@ class JournalLimits:
     commit_bytes_max: int
     commit_entries_max: int
     segment_bytes: int
-    # Trimmed segments kept for reuse. Overwriting allocated blocks is faster than extending a file, because the file
-    # system has no metadata to record. posix_fallocate does not help: the first write to such a block still changes
-    # metadata. The first spare is not a trimmed segment but a new file filled with zeros (see `Journal.prepare`).
+    # The maximum number of spares: files of trimmed segments that are kept for new segments to overwrite. Overwriting
+    # is faster than extending a file, because the file system has no metadata to record. posix_fallocate does not help:
+    # the first write to a block that it allocated still changes metadata. Before any segment is trimmed,
+    # `Journal.prepare` creates a spare by filling a new file with zeros.
     spare_segments_max: int
 
     @staticmethod

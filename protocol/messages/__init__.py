@@ -15,8 +15,8 @@ from importlib import import_module
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.schema import Message, Request, Response
 
-# The modules of the APIs that do not have a module of their own name. A module is imported when one of its APIs is
-# first used, so a family has only APIs that the same nodes need.
+# The module of each API that is not in a module named after it. A module is imported when one of its APIs is first
+# used, so APIs share a module only if the same nodes need them.
 _SHARED_MODULES = {
     ApiKey.DESCRIBE_ACLS: "acls",
     ApiKey.CREATE_ACLS: "acls",
@@ -108,7 +108,7 @@ _LISTED = dict.fromkeys(ApiKey)
 class MessageClasses(Mapping[ApiKey, type[Message]]):
     """The request or response classes by API. Their modules are imported when they are first needed.
 
-    The classes of private APIs are found, too, but not listed."""
+    Lookup also works for Millstream's private APIs, but iteration leaves them out."""
 
     def __init__(self, kind: type[Message]) -> None:
         self._kind = kind

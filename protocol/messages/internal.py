@@ -69,7 +69,7 @@ class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2))
     directory_id: Uuid = field()
     host: String = ""
     port: Uint16 = 0
-    # The node is configured as a voter but has no data from having been one.
+    # True if the node is configured as a voter but starts with an empty disk.
     begins_as_voter: Boolean = field(since=1, default=False)
     # The id of the asking process, as in RaftMessagesResponse. Zero if the node's version does not send it.
     incarnation_id: Uuid = field(since=2)
@@ -122,7 +122,7 @@ class RemoteLogRequest(Request, api=PrivateApiKey.REMOTE_LOG, versions=(0, 0)):
     topic_id: Uuid = field()
     partition: Int32 = -1
     leader_epoch: Int32 = -1
-    # A number of `metadata.RemoteChange`. It determines which of the other fields are used.
+    # The kind of change, as a value of `metadata.RemoteChange`. It determines which of the other fields are used.
     change: Int8 = 0
     # A `metadata.RemoteSegment`, encoded as in the metadata log.
     segment: Bytes = b""
@@ -138,7 +138,7 @@ class RemoteLogResponse(Response, api=PrivateApiKey.REMOTE_LOG, versions=(0, 0))
 
 
 class MirrorsRequest(Request, api=PrivateApiKey.MIRRORS, versions=(0, 0)):
-    # One of the structs in `broker/client/mirrors.py`.
+    # The command or query about mirrors: a struct from `broker/client/mirrors.py`, encoded as JSON.
     command: Bytes = b""
 
 
@@ -149,7 +149,7 @@ class MirrorsResponse(Response, api=PrivateApiKey.MIRRORS, versions=(0, 0)):
 
 
 class MirrorChangeRequest(Request, api=PrivateApiKey.MIRROR_CHANGE, versions=(0, 0)):
-    # One of the structs in `broker/controller/mirrors.py`, as MessagePack.
+    # The requested change to a mirror: a struct from `broker/controller/mirrors.py`, encoded as MessagePack.
     change: Bytes = b""
 
 
@@ -157,18 +157,19 @@ class MirrorChangeResponse(Response, api=PrivateApiKey.MIRROR_CHANGE, versions=(
     error_code: Int16 = 0
     error_message: NullableString = None
     metadata_offset: Int64 = -1
-    # What was refused, with the reason: names and sentences, as MessagePack.
+    # The names that the controller refused, each with a sentence that gives the reason. Encoded as MessagePack.
     refusals: Bytes = b""
 
 
 class CheckLogRequest(Request, api=PrivateApiKey.CHECK_LOG, versions=(0, 0)):
     topic_id: Uuid = field()
     partition: Int32 = -1
-    # The segment with this offset is checked.
+    # The broker checks the segment that contains this offset for damage.
     offset: Int64 = 0
-    # Another node has received a damaged batch. The response does not wait for the check.
+    # True if the sender reports that it received a damaged batch. The broker then responds before it checks the
+    # segment.
     is_report: Boolean = False
-    # Remove damaged batches that no replica has.
+    # Whether the broker should remove damaged batches if no replica has an intact copy.
     gives_up: Boolean = False
 
 
@@ -185,7 +186,7 @@ class CheckLogResponse(Response, api=PrivateApiKey.CHECK_LOG, versions=(0, 0)):
     # Where the next segment begins. -1 after the last one.
     next_offset: Int64 = -1
     damage: Array[DamagedOffsets] = field()
-    # Why the damage is not repaired. Empty if it is.
+    # The reason why the damage could not be repaired. Empty after a successful repair.
     problem: String = ""
 
 
@@ -201,16 +202,17 @@ class ReadReplicaResponse(Response, api=PrivateApiKey.READ_REPLICA, versions=(0,
     error_code: Int16 = 0
     error_message: NullableString = None
     high_watermark: Int64 = -1
-    # The end of the replica's log, and the leader epoch of its last batch. They show whether it diverges.
+    # The end of the replica's log, and the leader epoch of its last batch. They show the requesting broker whether the
+    # replica's log diverges from its own.
     log_end_offset: Int64 = -1
     last_epoch: Int32 = -1
-    # Changes when the replica is compacted, repaired or truncated.
+    # The version of the replica's log files. It changes when the log is compacted, repaired or truncated.
     files_version: Int64 = 0
     # Whether the replica knows of a damage anywhere in its log.
     is_damaged: Boolean = False
-    # With CORRUPT_MESSAGE: the next offset that the replica can read, if it knows that.
+    # If the error is CORRUPT_MESSAGE: the first readable offset after the damage, or -1 if it is unknown.
     damage_end_offset: Int64 = -1
-    # The next whole batches. Empty if there are no more between the two offsets.
+    # Whole batches from the request's `offset` on. Empty if no batch is left before the request's `end_offset`.
     records: Bytes = b""
-    # Entries of a transaction index, for the markers among the batches.
+    # The entries of the replica's index of aborted transactions that belong to the abort markers in `records`.
     aborted_transactions: Bytes = b""

@@ -119,23 +119,27 @@ class DescribeShareGroupOffsetsResponseGroup(Struct):
     error_message: NullableString = None
 
 
-# Tagged fields of this project, which others ignore. Kafka numbers its tags from 0.
-# In a request: only describe the partitions that the node leads and that have dead letters to write. If topics are
-# named, the node loads their state first, and writes what it finds.
-# In a partition of the response: their number, a space, and why they are not written yet.
+# Millstream's own tagged fields in DescribeShareGroupOffsets. Other implementations ignore them, and Kafka's own tags
+# start at 0. A job is a record that a share group processes.
+#
+# In a request: describe only the partitions that the node leads and that have records waiting to be written to a
+# dead-letter topic. If topics are named, the node first loads their state and writes the waiting records. In a
+# partition of the response: the number of waiting records, a space, and why they are not written yet.
 DEAD_LETTERS_TAG = 10_000
 # In a request: also describe the jobs, which the leaders of all partitions know.
 # In a group of the response: the group is paused.
-# In a partition: how many jobs are delayed, are in work and wait for their next attempt, and when the first delayed one
-# is due. These are numbers with spaces in between. The time is a Unix time in ms, or -1.
+# In a partition of the response: four numbers separated by spaces. They are the counts of delayed jobs, of jobs being
+# processed and of jobs waiting for a retry, then the Unix time in ms when the first delayed job is due, or -1.
 # With DEAD_LETTERS_TAG in a request: the node counts the jobs of the named partitions.
 JOBS_TAG = 10_001
-# In a partition: not all due times are read yet, so more jobs may be delayed. It has no content.
+# An empty field in a partition of the response. The node has not read the due times of all jobs yet, so the count of
+# delayed jobs may be too low.
 INCOMPLETE_TAG = 10_002
-# In a partition: how many locks have expired lately, a space, and the Unix time of the last one in ms. Readers ignore
-# further numbers.
+# In a partition of the response: the number of acquisition locks that expired recently, a space, and the Unix time in
+# ms of the last expiry. Readers ignore further numbers.
 EXPIRED_LOCKS_TAG = 10_003
-# In a request: the node looks for deleted jobs of the groups in the named partitions from now on. It describes nothing.
+# In a request: the node starts to watch the named partitions for deleted jobs of the named groups. The response
+# describes no offsets.
 WATCH_TAG = 10_004
 
 

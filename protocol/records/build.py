@@ -83,7 +83,7 @@ def build_batch(
 def filter_batch(header: BatchHeader, block: bytes, kept: list[Outline], delete_horizon_ms: int | None) -> bytes:
     """The batch with only some of its records (at least one), for compaction. Its offsets do not change.
 
-    `kept` are from `read_outlines(block, header)`.
+    `block` has the batch's decompressed records. `kept` selects some of them, as `read_outlines` returned them.
     """
     attributes = header.attributes & (COMPRESSION_MASK | LOG_APPEND_TIME_BIT | TRANSACTIONAL_BIT | CONTROL_BIT)
     base_timestamp = kept[0][1]

@@ -54,9 +54,9 @@ _GZIP_DEFAULT_LEVEL = 6
 _LZ4_DEFAULT_LEVEL = 9
 _ZSTD_DEFAULT_LEVEL = 3
 
-# The size of the reused output buffers. The system provides only the pages that are written to.
+# The size of the reused output buffers for decompression. Only pages that have been written to take up memory.
 REUSED_BYTES = 1024 * 1024
-# The output buffers that are free. There are as many as threads have decompressed at the same time.
+# The pool of free output buffers. It grows to the highest number of threads that have decompressed at the same time.
 _reused: list[memoryview] = []
 # A buffer that was too small is followed by one this many times as large.
 _GROWTH = 8

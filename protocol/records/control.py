@@ -22,7 +22,7 @@ from millstream.protocol.records.varint import invalid_record
 
 _KEY = Struct(">hh")
 _END_TRANSACTION = Struct(">hi")
-# Control records have less than a kilobyte. The limit stops compressed ones from growing to more.
+# The limit for the decompressed size of a control batch. Valid control records have less than a kilobyte.
 _CONTROL_BYTES_MAX = 1024 * 1024
 # The record of a marker as `end_transaction_marker` and Kafka write it: the bytes before the type, the type, the bytes
 # before the coordinator epoch, the coordinator epoch, and no headers.
@@ -84,7 +84,8 @@ def read_control_type(buf: Buffer, position: int, header: BatchHeader) -> Contro
 
 def read_end_transaction_marker(buf: Buffer, position: int, header: BatchHeader) -> EndTransactionMarker:
     """Decode the transaction marker at `position`. Raises INVALID_RECORD if the batch is malformed or no marker."""
-    # Hot path: twice for each partition of a transaction. `_decode_marker` takes ten times as long.
+    # Hot path: runs twice for each partition of a transaction. A marker in the usual byte layout is unpacked directly.
+    # Only other markers need the slower `_decode_marker`.
     if (
         header.batch_length == _USUAL_LENGTH
         and header.attributes & _CODEC_AND_CONTROL_BITS == CONTROL_BIT

@@ -14,7 +14,7 @@ from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_rec
 
 _VARINT_BITS, _VARINT_MASK = 32, 0xFFFF_FFFF
 _VARLONG_BITS, _VARLONG_MASK = 64, 0xFFFF_FFFF_FFFF_FFFF
-# Compiled code keeps the interpreter's lock. It offers it to other threads after this many bytes.
+# Compiled code does not release the GIL by itself, so the loops let other threads run after this many bytes.
 _UNINTERRUPTED_BYTES = 64 * 1024
 
 
@@ -64,7 +64,7 @@ def read_outlines(block: bytes, header: BatchHeader) -> list[Outline]:
 
 
 class _Cursor:
-    """A position in the records of a batch. `offset`, `timestamp`, `offset_at` and `end` describe the current one."""
+    """Reads a batch's records in order. `offset`, `timestamp`, `offset_at` and `end` describe the current record."""
 
     def __init__(self, data: bytes, header: BatchHeader) -> None:
         if header.record_count < 0 or header.last_offset > INT64_MAX:
@@ -121,7 +121,7 @@ class _Cursor:
         return self.data[start:end]
 
     def skip_field(self) -> int:
-        """Like `read_field`, but returns the size."""
+        """Skip a size and that many bytes. Returns the size, which is -1 for null."""
         size = self.read_number(_VARINT_BITS)
         if size != -1:
             self.at += size

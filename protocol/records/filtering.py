@@ -1,4 +1,4 @@
-"""The work of a compaction for each record: finding the latest record of a key, and encoding the kept records.
+"""The per-record loops of log compaction: find the latest record of each key, and encode the records to keep.
 
 This module is compiled if possible, with the types in filtering.pxd.
 """
@@ -11,16 +11,16 @@ from millstream.protocol.records.limits import let_other_threads_run
 from millstream.protocol.records.record import Outline
 from millstream.protocol.records.varint import VARINTS, encode_varint
 
-# Longer keys are replaced by a digest of this size. Collisions are practically impossible. A digest takes longer than
-# all other work for a record, so keys such as UUIDs get none.
+# Keys of at least this size are replaced by a digest of this size, which practically never collides. Hashing is slow
+# compared with the other work per record, so the limit is high enough that keys such as UUIDs are not hashed.
 _DIGEST_BYTES = 47
-# Compiled code keeps the interpreter's lock. It offers it to other threads after this many records.
+# Compiled code does not release the GIL by itself, so the loops let other threads run after this many records.
 _UNINTERRUPTED_RECORDS = 1024
 _VARINTS = VARINTS
 
 
 def map_keys(outlines: list[Outline], offsets: dict[bytes, int]) -> None:
-    """Enter the offset of each record with a key. The other functions that take `offsets` expect this form."""
+    """Store the offset of each record in `offsets`, under its key or a long key's digest. Skips null keys."""
     for index, outline in enumerate(outlines, 1):
         if outline[2] is not None:
             offsets[_shortened(outline[2])] = outline[0]
@@ -40,7 +40,7 @@ def keep_latest(outlines: list[Outline], offsets: dict[bytes, int]) -> list[Outl
 
 
 def mapped_offset(key: bytes, offsets: dict[bytes, int]) -> int:
-    """Returns -1 if `offsets` does not have the key."""
+    """Return the offset that `map_keys` stored for `key`, or -1 if there is none."""
     return offsets.get(_shortened(key), -1)
 
 

@@ -216,8 +216,8 @@ def _unsupported(magic: int) -> KafkaError:
 #     6   …  content size int64, dictionary id int32, each if flagged
 #     …   1  header checksum: second byte of xxHash32
 #
-# The checksum covers the bytes between the magic and the checksum. Kafka's first versions included the magic. Standard
-# readers therefore refuse their frames, and they refuse standard frames.
+# The standard header checksum covers the bytes between the magic and the checksum. Kafka's first versions wrongly
+# included the magic. Standard LZ4 readers therefore refuse frames from those versions, and vice versa.
 
 _MAGIC = b"\x04\x22\x4d\x18"
 _CONTENT_SIZE_FLAG = 0x08
@@ -253,7 +253,7 @@ def _with_checksum_from(frame: Buffer, start: int) -> bytes:
 
 
 def xxhash32_short(data: bytes) -> int:
-    """xxHash32 with seed 0, for less than 16 bytes."""
+    """Return the xxHash32 (seed 0) of `data`, which must be shorter than 16 bytes."""
     assert len(data) < 16, "the short form"
     value = _PRIME_5 + len(data)
     whole = len(data) & ~3

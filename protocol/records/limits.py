@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from millstream.protocol.errors import ErrorCode, KafkaError
 
-# The most headers in one record. An empty header takes two bytes, which compress to almost nothing. But it takes as
-# long to validate as any other.
+# The maximum number of headers in one record. Empty headers compress to almost nothing, so without a limit a tiny batch
+# could take very long to validate.
 HEADERS_MAX = 100_000
 # The most messages in one message set of magic 0 or 1. Converting messages takes much more memory than their size.
 MESSAGES_MAX = 100_000
-# The lowest producer id that a program may choose for itself. Brokers assign ids from 0 and never get this far.
+# Producer ids from this one on may be chosen by the producer instead of being assigned by a broker. Assigned ids start
+# at 0 and never get this high, so the two kinds cannot collide.
 CHOSEN_PRODUCER_ID_MIN = 2**52
 
 
@@ -23,4 +24,5 @@ class BatchTooLarge(KafkaError):
 def let_other_threads_run() -> None:
     """Let other threads run during a long loop in compiled code.
 
-    The body is empty: the interpreter passes its lock on when it begins a Python function."""
+    The body is empty because the call is enough: on entering a Python function, the interpreter hands the GIL to a
+    waiting thread."""

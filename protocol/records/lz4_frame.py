@@ -32,7 +32,7 @@ _SIZE_MASK = _UNCOMPRESSED_BIT - 1
 _FIRST_BLOCK_START = len(_HEAD) + 4
 _unpack_size = _SIZE.unpack_from
 _unpack_block = Struct("<II").unpack_from  # the size of a block, and its first four bytes
-_unpack_first_block = Struct("<7sII").unpack_from  # the same after `_HEAD`
+_unpack_first_block = Struct("<7sII").unpack_from  # the frame header, then the fields of `_unpack_block`
 _decompress_block_into = cramjam.lz4.decompress_block_into
 
 # FLG: version (2 bits), independent blocks, block checksums, content size, content checksum, 0, dictionary id.
@@ -61,7 +61,7 @@ def write_plain_frame(data: bytes, level: int | None) -> bytes:
 
 
 def read_plain_frame(data: Buffer, output: memoryview) -> int | None:
-    """Decompress a frame of this form into `output`, and return the size.
+    """Decompress an LZ4 frame as Java's client and librdkafka write it into `output`. Returns the size.
 
     Returns None for any other frame, and for one that is empty, malformed or too large. The caller then uses the
     general reader, which decompresses the frame or reports the error.
@@ -81,8 +81,8 @@ def read_plain_frame(data: Buffer, output: memoryview) -> int | None:
                     return None
                 room[:size] = data[start:end]
             elif first_word <= _BLOCK_BYTES or not size:
-                # cramjam could take the first four bytes for a size in front of the block. Consumers do not read blocks
-                # that way, so leave this frame to the general reader.
+                # The compression library, cramjam, could mistake the block's first four bytes for a size prefix.
+                # Consumers do not read blocks that way, so leave this frame to liblz4's frame reader.
                 return None
             else:
                 size = _decompress_block_into(data[start:end], room)
@@ -115,7 +115,7 @@ def require_java_frame(data: Buffer) -> None:
     checksum_bytes = 4 if flags & _BLOCK_CHECKSUMS else 0
     try:
         while (size := _SIZE.unpack_from(view, position)[0]) != 0:
-            # An empty block is compressed to one byte.
+            # An empty block has size 1 if it is compressed, and size 0 with the uncompressed bit if it is not.
             if size in (1, _UNCOMPRESSED_BIT):
                 raise invalid_record("an lz4 frame has an empty block, which Java's consumers treat as its end")
             position += 4 + (size & ~_UNCOMPRESSED_BIT) + checksum_bytes

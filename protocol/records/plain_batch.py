@@ -23,22 +23,25 @@ _HEADER_BYTES = 61
 _CHECKED_FROM = 21
 PLAIN_BATCH_BYTES_MIN = _HEADER_BYTES
 PLAIN_BATCH_BYTES_MAX = 128 * 1024
-# Smaller batches are copied: that takes less time than creating a view, and passing it to a system call.
+# Batches up to this size are copied out of the request. That is faster than creating a memoryview and passing it to a
+# system call.
 COPIED_BYTES_MAX = 8192
 
 _CODECS = tuple(Compression)  # by the attributes of a plain batch
-# Batches beyond these limits, or too large for a reused buffer, are left to `check.py`. So this never runs for long.
+# Limits on the work of `read_plain_batch`. Batches that exceed them, or that do not fit the reused decompression
+# buffer, are validated by `check.py` instead.
 _RECORDS_MAX = 2048
 _HEADERS_MAX = 16
 
-# (bytes covered by the checksum, checksum, max timestamp, producer id, producer epoch, base sequence, last offset
-# delta). The first is a view if the batch has more than COPIED_BYTES_MAX bytes.
+# The result of `read_plain_batch`: (bytes covered by the checksum, checksum, max timestamp, producer id, producer
+# epoch, base sequence, last offset delta). The bytes are a memoryview if the batch is larger than COPIED_BYTES_MAX.
 PlainBatch = tuple[bytes | memoryview, int, int, int, int, int, int]
 
 
 def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
-    """Validate the batch from `start` to `end`, including its checksum and records. Returns None if it is not plain.
+    """Validate the batch from `start` to `end`, including its checksum and records.
 
+    Returns None if the batch is invalid or too unusual for this fast path. The caller then uses `check.py`.
     The batch must have PLAIN_BATCH_BYTES_MIN to PLAIN_BATCH_BYTES_MAX bytes.
     """
     # Hot path: once per batch of almost every produce request.

@@ -13,7 +13,7 @@ from millstream.protocol.primitives import Buffer
 INT64_MAX = 2**63 - 1
 INT64_MIN = -(2**63)
 
-# The size of the lookup table `VARINTS`. It is small because each encoded varint takes 56 bytes.
+# The number of precomputed varint encodings in `VARINTS`. The table is small because each is a Python bytes object.
 VARINTS_KNOWN = 1024
 
 _VARINT_BYTES_MAX = 5

@@ -15,7 +15,7 @@ from millstream.protocol.records.varint import INT64_MAX, INT64_MIN, invalid_rec
 _NULL = 1  # the length -1
 _VARINT_BITS, _VARINT_MASK = 32, 0xFFFF_FFFF
 _VARLONG_BITS, _VARLONG_MASK = 64, 0xFFFF_FFFF_FFFF_FFFF
-# Compiled code keeps the interpreter's lock. It offers it to other threads after this many bytes.
+# Compiled code does not release the GIL by itself, so the loops let other threads run after this many bytes.
 _UNINTERRUPTED_BYTES = 256 * 1024
 
 
