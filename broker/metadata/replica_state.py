@@ -45,12 +45,13 @@ class ReplicaReport(NamedTuple):
     end_offset: int = 0
 
 
-# By topic id and partition.
+# A broker's reports about its replicas, by topic id and partition.
 ReplicaReports = Mapping[tuple[bytes, int], ReplicaReport]
 
 
 # A special value of `PartitionImage.last_directory`: the last in-sync replica has lost records, although its broker has
-# the same directory as before. No directory has this id, so older releases elect no leader either.
+# the same directory as before. Older releases read the value as a directory id. No directory has this id, so they
+# elect no leader for the partition either.
 FILES_LOST = b"\xff" * 16
 # A special value of `PartitionImage.last_directory`: the last in-sync replica may have an old version of its files.
 # That replica only becomes the leader if no eligible replica is left.
@@ -67,7 +68,9 @@ class AwaitedReplica(NamedTuple):
 
 
 def awaited_replicas(image: MetadataImage, partition: PartitionImage) -> tuple[AwaitedReplica, ...]:
-    """Returns the replicas that `partition` waits for. The first that is back leads it. Empty if there is a leader."""
+    """Return the replicas that a leaderless partition waits for. The first one to come back becomes its leader.
+
+    The result is empty if `partition` has a leader."""
     if partition.leader != NO_LEADER:
         return ()
     in_sync = [AwaitedReplica(node_id, not has_files(image, partition, node_id)) for node_id in partition.isr]

@@ -36,7 +36,7 @@ def topic_name_problem(name: str) -> str | None:
 
 
 def name_some(names: Sequence[str]) -> str:
-    """The first names, and how many more there are."""
+    """Join the first NAMED_MAX names for an error message, and add how many were left out."""
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")
 
@@ -46,7 +46,7 @@ def is_internal(name: str) -> bool:
 
 
 def collision_key(name: str) -> str | None:
-    """The name with '.' replaced by '_'. None if the name has neither.
+    """Return the name with '.' replaced by '_', to detect colliding topics. None if it has neither character.
 
     Two topics must not have the same key. Kafka refuses `a.b` beside `a_b`, because their metric names are equal.
     """

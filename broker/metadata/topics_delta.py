@@ -1,4 +1,4 @@
-"""Topics and partitions while a delta changes them."""
+"""The topic part of a metadata delta: applies topic and partition records, and lists what they changed."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ class TopicsDelta:
         old = partitions[record.partition]
         new_leader = record.leader is not None
         last_directory = old.last_directory if record.last_directory is None else record.last_directory
-        changed = PartitionImage(  # faster than `replace`: while starting, each partition changes several times
+        changed = PartitionImage(  # faster than `replace`; a node's start changes each partition several times
             partition=old.partition,
             replicas=old.replicas if record.replicas is None else tuple(record.replicas),
             isr=old.isr if record.isr is None else tuple(record.isr),

@@ -18,7 +18,8 @@ from millstream.wal import StorageError
 class AppliedLog:
     """The applied part of the metadata log.
 
-    `index` is that of the last applied entry of any kind, and `image` is the image at that entry.
+    `index` is the index of the last applied entry, even if that entry changed no metadata. `image` is the metadata
+    image at that entry.
 
     While subscribers still react to a change, the publisher's image is newer."""
 
@@ -66,7 +67,7 @@ class OffsetWaiters:
     """Requests that wait until an entry of the metadata log is applied on this node."""
 
     def __init__(self) -> None:
-        # (index, number, future). The unique number avoids comparisons of futures.
+        # The waiters: (awaited index, unique number, future). The number breaks ties, as futures cannot be ordered.
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._numbers = itertools.count()
         self._failure: KafkaError | None = None

@@ -39,7 +39,8 @@ WAIT_S = 5.0
 class ElectionPolicy:
     """Decides when this node votes, and starts early elections.
 
-    `may_begin_cluster`: see QuorumSettings. `on_change` is called after an election has started."""
+    `may_begin_cluster` says whether this node may vote while its log is empty.
+    `on_change` is called after an election has started."""
 
     def __init__(
         self,

@@ -133,7 +133,7 @@ class LogStorage:
         self._join_snapshot()
 
     def _join_snapshot(self) -> None:
-        """Make entries and snapshot consistent. They are written one after the other, with a possible crash between."""
+        """Make the loaded entries consistent with the snapshot. A crash may have come between writing the two."""
         if self._snapshot is None:
             if self._compacted_index > 0:
                 raise CorruptionError(f"{self._directory}/snapshot is missing: restore it from a backup")

@@ -60,9 +60,9 @@ def load_or_create_meta_properties(
     begins_cluster: bool = True,
     make_uuid: Callable[[], bytes] = new_uuid,
 ) -> MetaProperties:
-    """Returns the contents of the file, and creates it in a new directory.
+    """Return the contents of `meta.properties`. Creates the file if it does not exist.
 
-    If `begins_cluster`, a new directory gets `cluster_id`, or else a random one.
+    If `begins_cluster`, a new file gets `cluster_id`, or a random id if that is empty. Otherwise it gets no cluster id.
     Raises StorageError, and WrongDirectory if the directory belongs to another node or cluster, or the file is invalid.
     """
     properties = check_meta_properties(filesystem, data_directory, node_id=node_id)

@@ -104,7 +104,7 @@ def read_metadata(filesystem: Filesystem, directory: str) -> MetadataImage:
 
 
 def _everything_in(storage: LogStorage) -> MetadataImage:
-    """Returns the image after the snapshot and all entries, committed or not. Raises UnknownMetadata."""
+    """Build the metadata image from the snapshot and all later entries, committed or not. Raises UnknownMetadata."""
     delta = MetadataDelta(EMPTY_IMAGE)
     if storage.newest is not None:
         _replay(delta, decode_snapshot(storage.newest.content)[1])
@@ -125,7 +125,9 @@ Item = dict[str, Any]
 
 
 def dump_entry(kind: int, payload: Buffer) -> Iterator[Item | object]:
-    """The contents of a journal entry: dicts, and the metadata records themselves. Damage is a dict with `problem`."""
+    """Yield a journal entry for printing: its metadata records, or a dict if it holds Raft's own data.
+
+    For a damaged entry, yields a dict with the key `problem`."""
     try:
         if kind == ENTRY:
             entry = unpack_entry(payload)
@@ -149,7 +151,7 @@ def dump_entry(kind: int, payload: Buffer) -> Iterator[Item | object]:
 
 
 def dump_snapshot(filesystem: Filesystem, directory: str) -> Iterator[Item | object]:
-    """The snapshot in this directory: a dict that describes it, then its records."""
+    """Yield the snapshot in `directory` for printing: a dict with its offset and term, then its metadata records."""
     try:
         snapshot = SnapshotFile(filesystem, directory).read()
         assert snapshot is not None, directory

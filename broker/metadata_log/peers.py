@@ -70,7 +70,7 @@ class MemberAddresses:
         self._learned: dict[int, Address] = {}
 
     def learn(self, node_id: int, address: Address) -> None:
-        """Store the address that a node sent. Needed if neither the configuration nor the log has it yet."""
+        """Store the address that a node reported for itself. The configuration and the log may not list it yet."""
         self._learned[node_id] = address
 
     def address_of(self, node_id: int) -> Address | None:

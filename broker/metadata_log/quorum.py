@@ -11,7 +11,7 @@ from millstream.broker.metadata import MetadataPublisher, MetadataRecord
 from millstream.raft import NO_DIRECTORY, Configuration, RaftConfig
 from millstream.wal import JournalLimits
 
-# Bytes of entries between two snapshots. The log that is replayed at startup is at most twice this size.
+# A snapshot is taken whenever the log has grown by this size. A start replays at most twice as many bytes.
 SNAPSHOT_INTERVAL_BYTES = 4 << 20
 # The maximum number of uncommitted metadata changes. It is reached only if the disks or the network are too slow.
 PROPOSALS_MAX = 10_000
@@ -63,7 +63,7 @@ class Quorum(Protocol):
         ...
 
     def require_leader(self) -> None:
-        """Raises the same KafkaError as `propose`, unless `is_leader`."""
+        """Raise KafkaError if this node is not the active controller. `propose` would raise the same error."""
         ...
 
     async def start(self, publisher: MetadataPublisher) -> None:

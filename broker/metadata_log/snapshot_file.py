@@ -8,8 +8,8 @@
     | "MSMS"| sion 2|       | the snapshot        | encode_snapshot         |  checksum of the content, terms of the
     +-------+-------+-------+-------- ... --------+---------- ... ----------+  log: raft.encoding
 
-Version 1 has no terms. Version 0 has none either, and begins with the length. The cluster's metadata.version decides
-which one is written.
+Versions 0 and 1 of the file lack the history of the log's terms. Version 0 also lacks magic and version, and begins
+with the length field. The cluster's metadata.version decides which version is written.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def snapshot_of(
 
     May run on a worker thread, because the image is immutable.
 
-    `terms`: see `SnapshotMetadata`. The default is for a new log."""
+    `terms` is the history of the log's Raft terms up to `index`. It is empty for a new log."""
     content, file_format = encode_snapshot(image), allowed_formats(image).snapshot_format
     if file_format < FORMAT_VERSION:
         terms = ()
@@ -102,6 +102,6 @@ class SnapshotFile:
 
 
 def check(metadata: SnapshotMetadata, content: bytes, where: str) -> None:
-    """Raises CorruptionError if size or checksum of the content do not match."""
+    """Raise CorruptionError if a snapshot's `content` does not have the size and checksum stated in `metadata`."""
     if len(content) != metadata.size_bytes or crc32c(content) != metadata.checksum:
         raise CorruptionError(f"{where}: the snapshot of entry {metadata.index} is damaged")

@@ -66,7 +66,8 @@ class ConnectionObserver(Protocol):
 class RaftTransport:
     """Implements `Transport` with one connection to each member.
 
-    `cluster_id` returns None if it is not known yet. `own_address` is that of this node's controller listener."""
+    `cluster_id` returns this node's cluster id, or None if the id is not known yet. `own_address` is the address of
+    this node's controller listener."""
 
     def __init__(
         self,

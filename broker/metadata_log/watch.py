@@ -47,14 +47,14 @@ class LeadershipWatch:
         self._on_lost.append(callback)
 
     def changed(self) -> asyncio.Future[None]:
-        """Completes when another node leads, or when this node becomes the controller or ceases to be."""
+        """Return a future that completes when another node leads, or this node gains or loses the controller role."""
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting[future] = None
         future.add_done_callback(self._forget)
         return future
 
     def members_changed(self) -> asyncio.Future[None]:
-        """As `changed`, but also completes when the quorum has another configuration."""
+        """Return a future that completes when the leadership or the membership of the quorum changes."""
         future = self.changed()
         self._waiting_for_members[future] = None
         return future
@@ -71,7 +71,7 @@ class LeadershipWatch:
                 future.set_result(None)
 
     async def changed_or_lost(self, node_id: int, timeout_s: float) -> None:
-        """As `changed`, but also returns when `node_id`, the next leader, is lost, or after the timeout."""
+        """Wait until the leadership changes, the connection to the next leader `node_id` is lost, or the time is up."""
         lost: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._awaited = (node_id, lost)
         await asyncio.wait([self.changed(), lost], timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)

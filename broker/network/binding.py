@@ -1,4 +1,4 @@
-"""Binds a listener to its address, with Java's rules for names and wildcards."""
+"""Binds a listener to its address. As in Kafka, an empty host means all interfaces, for IPv4 and IPv6."""
 
 from __future__ import annotations
 

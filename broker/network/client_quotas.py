@@ -34,7 +34,7 @@ from millstream.protocol.messages.produce import ProduceResponse
 # The most usage meters that are kept, because clients can invent any number of client ids. At the limit, meters are
 # dropped, and the recent usage of their clients is forgotten.
 METERS_MAX = 10_000
-# The longest throttle for request time and for new connections, as in Kafka.
+# The longest throttle time for the `request_percentage` quota and for connection rate quotas, as in Kafka.
 SHORT_THROTTLE_MS_MAX = 1000
 NODE_SOFTWARE = ("millstream", "node")
 _PERCENT_PER_NS = 100 / 1e9
@@ -97,7 +97,8 @@ class ClientQuotas:
         """Count a request whose response is complete. Returns for how long its client is throttled.
 
         `response` is None for produce requests with acks=0. The result is never below a throttle time that the response
-        already has. Fetches get theirs before they are encoded, and changes of topics get it from the controller."""
+        already has. A fetch response gets such a time before it is encoded. A response to a topic change gets it from
+        the controller."""
         if self._is_exempt(session):
             return 0
         throttle_ms: int = getattr(response, "throttle_time_ms", 0)
@@ -119,7 +120,7 @@ class ClientQuotas:
     def fetch_throttle_ms(self, session: Session, response_bytes: int) -> int:
         """Count the bytes of a fetch response for the client's quota, and return the throttle time.
 
-        If it is not 0, the bytes are not counted, and the caller must not send the records."""
+        If the client is throttled, the bytes are not counted, and the caller must not send the records."""
         if self._is_exempt(session):
             return 0
         limit = self._limit(session, QuotaKey.CONSUMER_BYTE_RATE)
@@ -137,7 +138,9 @@ class ClientQuotas:
         return throttle_ms
 
     def shared_records_throttle_ms(self, session: Session, response_bytes: int) -> int:
-        """Count records that a member of a share group has acquired. They are sent even if its quota is exceeded."""
+        """Count the bytes of a share fetch for the client's quota, and return the throttle time.
+
+        The records are sent even if the quota is exceeded, because the member has already acquired them."""
         return 0 if self._is_exempt(session) else self._record(session, QuotaKey.CONSUMER_BYTE_RATE, response_bytes)
 
     # --- the time of handlers ----------------------------------------------------------------------------------
@@ -222,7 +225,7 @@ class ClientQuotas:
         return meter
 
     def _drop_meters(self) -> None:
-        """Make space for new meters: drop those of clients that are idle now, or all if none is."""
+        """Make space for new usage meters: drop the meters of idle clients, or all meters if no client is idle."""
         now_ms = self._clock.monotonic_ms()
         self._limits.clear()
         self._meters = {payer: meter for payer, meter in self._meters.items() if not meter.is_idle(now_ms)}

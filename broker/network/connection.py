@@ -155,7 +155,7 @@ class Connection(asyncio.Protocol):
             work.cancel()
         for callback in tuple((self.session.on_disconnect or {}).values()):
             callback()
-        # These requests are never answered, so their bytes must be released here.
+        # The closed connection never answers its remaining requests, so release their memory here.
         request_bytes.give_back(held_bytes + sum([pending.request_bytes for pending in in_flight]))
         self.listener.remove(self)
 
@@ -202,8 +202,8 @@ class Connection(asyncio.Protocol):
             # Release the bytes of the former partial frame only now that they are counted again, as requests or as the
             # next partial frame. Releasing them first could resume all connections for a moment.
             request_bytes.give_back(gathered_bytes)
-        # Check only the reasons to pause that received data can cause. The others are checked where they arise, which
-        # saves a call for each request.
+        # Check whether the data just received requires a pause in reading. Other reasons to pause are checked where
+        # they arise, which saves a call for each request.
         if (
             self._waiting
             or self._reading_paused
@@ -365,7 +365,7 @@ class Connection(asyncio.Protocol):
             f"the node has no memory left for requests, and {self.stalled_bytes} bytes of this client's requests are "
             "incomplete or wait behind responses that it does not read",
         )
-        # Unread responses would keep the connection open, and its requests in memory.
+        # Also abort. A plain close waits for the client to read its responses, and the requests would stay in memory.
         self.abort()
 
     # --- responses ---------------------------------------------------------------------------------------------
@@ -417,7 +417,7 @@ class Connection(asyncio.Protocol):
             self.close()
 
     def _send_part(self, pieces: Sequence[Piece]) -> None:
-        """Send as much of `pieces` as fits into one step. `_go_on` sends the rest, after other clients were served."""
+        """Send a limited number of bytes from `pieces`. `_go_on` sends the rest, after other clients were served."""
         transport = self._transport
         if transport is None:
             return
@@ -428,7 +428,8 @@ class Connection(asyncio.Protocol):
             self._close_unreadable(error)
             return
         if bool(self._unsent) != is_continued and not self._is_encrypted:
-            # `sendfile` can continue only when the transport has sent everything.
+            # `sendfile` bypasses the transport's buffer, so it can continue only when that buffer is empty. With a
+            # limit of 0, the transport calls `resume_writing` at that moment.
             transport.set_write_buffer_limits(high=0 if self._unsent else UNREAD_BYTES_MAX)
         # If `_client_reads` is false, the transport has paused this connection and will call `resume_writing`.
         if self._unsent and self._client_reads:

@@ -126,7 +126,7 @@ class Dispatcher:
         requests of thousands of clients."""
         if (
             self._serves_postponed
-            or end - start > DECODED_AT_ONCE_BYTES_MAX  # decoded in slices
+            or end - start > DECODED_AT_ONCE_BYTES_MAX  # a large request is decoded in small steps anyway
             or data.startswith(_PRODUCE, start)
             or self._slices.has_time()
             or data.startswith(self.pipelined_keys, start)
@@ -172,8 +172,8 @@ class Dispatcher:
         context = RequestContext(key, version, header.correlation_id, connection.session)
         decoding: asyncio.Future[tuple[Any, int]] | None = None
         try:
-            # Bytes behind the message are ignored, as in Kafka: librdkafka's request for all topics (Metadata v9 and
-            # newer) has three of them.
+            # Extra bytes after the message are ignored, as in Kafka. librdkafka sends three extra bytes when it
+            # requests all topics (Metadata v9 and newer).
             if len(frame) <= DECODED_AT_ONCE_BYTES_MAX:
                 request, _ = route.decode(frame, position)
             else:
@@ -311,7 +311,7 @@ class Dispatcher:
 
 
 def _read_client_id(connection: Connection, data: bytes, start: int, end: int) -> int:
-    """Store a request's client id in the connection, so that the fast path recognises it in later requests.
+    """Store a request's client id in the connection, so that the fast path need not decode it in later requests.
 
     Returns the position after the client id, or `end` if the header is invalid."""
     try:

@@ -44,10 +44,10 @@ class RequestBytes:
         self.held_bytes = 0
 
     def accept_frames_of(self, frame_bytes_max: int) -> None:
-        """Raise the limit to at least four times the largest request.
+        """Raise the memory limit to at least four times the size of the largest allowed request.
 
-        Connections are closed if partial requests hold more than a quarter of it, and one request alone must not cause
-        that."""
+        Connections are closed if partial requests hold more than a quarter of the limit. A single request must not
+        exceed that quarter."""
         self._bytes_max = max(self._bytes_max, 4 * frame_bytes_max)
 
     def has_capacity(self, size_bytes: int) -> bool:
@@ -75,10 +75,10 @@ class RequestBytes:
             self._notify()
 
     def _drop_stalled(self) -> None:
-        """Close connections until stalled requests hold at most a quarter of the limit, the largest first.
+        """Close connections until stalled requests hold at most a quarter of the memory limit.
 
-        Of connections that hold equally much, the oldest is kept. So large requests of many clients succeed one after
-        another."""
+        The connection that holds the most bytes is closed first. In a tie, the oldest is kept. So large requests of
+        many clients succeed one after another."""
         stalled = [
             (connection.stalled_bytes, number, connection) for number, connection in enumerate(self._connections)
         ]

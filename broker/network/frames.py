@@ -66,7 +66,7 @@ class PartialFrame:
         return b"".join(pieces)
 
     def release(self) -> int:
-        """Forget the frame. Returns the bytes that it held."""
+        """Discard the collected pieces. Returns how many bytes of the memory limit the frame used."""
         held_bytes, self.held_bytes = self.held_bytes, 0
         self._pieces.clear()
         return held_bytes

@@ -1,5 +1,4 @@
-"""Requests and responses of the HTTP servers in a node: the schema registry, the admin port and the control port of
-tests."""
+"""Request and response types of a node's HTTP servers: schema registry, admin port, and control port for tests."""
 
 from __future__ import annotations
 

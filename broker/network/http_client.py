@@ -1,4 +1,4 @@
-"""One HTTP request from the event loop, on a connection of its own. The caller limits its time.
+"""An asyncio HTTP client that opens a new connection for each request. The caller must set a timeout.
 
 It uses no proxy and follows no redirect. Commands and worker threads use blocking_http.py.
 """
@@ -27,7 +27,7 @@ async def exchange(
     body: bytes = b"",
     tls: ssl.SSLContext | None = None,
 ) -> tuple[int, bytes]:
-    """Returns the status and the content of the response. `headers` must have the host.
+    """Send one HTTP request, and return the status and content of the response. `headers` must include Host.
 
     Raises OSError, also if the response is too large, incomplete or not HTTP."""
     reader, writer = await asyncio.open_connection(*address, ssl=tls)

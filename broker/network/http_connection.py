@@ -19,8 +19,8 @@ from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse
 
 HEADER_BYTES_MAX = 16 * 1024
 PART_BYTES = 64 * 1024
-# How long to wait for the next request. Longer than Go's clients keep a connection (90 s), so that they rarely use one
-# that is being closed.
+# How long to wait for the next request. Go's clients close idle connections after 90 s. Waiting longer keeps them from
+# sending a request on a connection that the server is just closing.
 IDLE_TIMEOUT_S = 120.0
 HEAD_TIMEOUT_S = 10.0
 BODY_TIMEOUT_S = 60.0
@@ -68,7 +68,7 @@ class HttpConnection:
             raise HttpError(HTTPStatus.REQUEST_TIMEOUT, "the request did not arrive in time") from None
 
     async def _next_bytes(self) -> bytes:
-        """The beginning of the next request. Empty if there is none."""
+        """Wait for the first bytes of the next request. Returns b"" if the client disconnects or is idle too long."""
         received, _ = self._protocol.trailing_data
         try:
             async with asyncio.timeout(IDLE_TIMEOUT_S):
@@ -140,7 +140,7 @@ class HttpConnection:
 
     async def send(self, response: HttpResponse) -> None:
         """Send a response. Raises ConnectionError or TimeoutError if the client does not read the response."""
-        # Names and values as bytes, because h11 encodes text as ASCII.
+        # Encode the headers as UTF-8 here. Given a str, h11 would refuse characters that are not ASCII.
         headers = [(name.encode(), value.encode()) for name, value in response.headers.items()]
         if response.status is not HTTPStatus.NO_CONTENT:
             headers.insert(0, (b"Content-Type", response.content_type.encode()))

@@ -139,7 +139,7 @@ def cannot_listen(error: OSError, what: str, host: str, port: int, settings: str
 
 
 async def check_address(what: str, host: str, port: int, settings: str) -> None:
-    """Raises OSError if an `HttpServer` could not listen there now."""
+    """Check that an `HttpServer` could listen on `host` and `port` now. Raises OSError if not."""
     try:
         loop = asyncio.get_running_loop()
         server = await loop.create_server(asyncio.Protocol, host, port, start_serving=False)

@@ -28,7 +28,7 @@ IDLE_CHECKS_PER_LIMIT = 10
 BACKLOG = 1024
 # Refused connections are counted, and logged once in this period.
 REFUSALS_LOG_PERIOD_MS = 60_000
-# A listener that stops still reads the next requests of busy connections for this time.
+# How long a stopping listener continues to read new requests from busy connections.
 DRAIN_READING_S = 0.2
 # How long a listener that stops waits for unanswered requests.
 DRAIN_TIMEOUT_S = 5.0
@@ -43,7 +43,7 @@ class OpenConnections:
 
 @dataclass(frozen=True, slots=True)
 class ListenerLimits:
-    """The limits of a listener. It refuses connections while all listeners together have `connections_max`."""
+    """The limits of a listener. `connections_max` limits the connections of all listeners together."""
 
     frame_bytes_max: int
     connections_max: int
@@ -168,7 +168,7 @@ class Listener:
         return self._acceptor.rules.context
 
     def set_security(self, login_rules: LoginRules | None, tls_rules: TlsRules | None) -> None:
-        """Apply other users, mechanisms or certificates to new connections. The security protocol stays."""
+        """Use changed users, mechanisms or certificates for new connections. Cannot turn SASL or TLS on or off."""
         if self._logins is not None and login_rules is not None:
             self._logins.rules = login_rules
         if self._acceptor is not None and tls_rules is not None:
@@ -188,7 +188,7 @@ class Listener:
     # --- called by connections ---------------------------------------------------------------------------------
 
     def admit(self, connection: Connection) -> bool:
-        """Whether the new connection is within the limits. If not, the caller closes it without an answer, as Kafka."""
+        """Whether the new connection is within the limits. If not, the caller closes it silently, as Kafka does."""
         if self._is_stopping:
             return False  # the connection was accepted just before `stop`, which would not drain it
         if connection in self._connections:
@@ -229,7 +229,9 @@ class Listener:
         return self._creation.throttle_ms(rate, now_ms)
 
     def _refuse(self, why: str) -> bool:
-        """Count the refusal and log it once per period, because refused clients reconnect. Returns False."""
+        """Count a refused connection, and return False.
+
+        Logs at most once in `REFUSALS_LOG_PERIOD_MS`, because refused clients keep reconnecting."""
         self._refused += 1
         now_ms = self._dispatcher.clock.monotonic_ms()
         if now_ms >= self._next_refusal_log_ms:

@@ -326,7 +326,7 @@ class Login(asyncio.Protocol):
     def _pending(self, correlation_id: int, response_type: type[Response], version: int) -> PendingResponse:
         """Add a pending response to the connection.
 
-        So all responses are sent in the order of the requests, including the response to ApiVersions."""
+        The connection then sends it in request order with its other responses, such as the one to ApiVersions."""
         key = response_type.__schema__.api
         assert key is not None
         pending = PendingResponse(

@@ -39,7 +39,7 @@ class LoginRules:
     session_ms_max: int = 0
 
     def session_ms(self, exchange: ServerExchange) -> int:
-        """How long the login of a complete exchange is valid. 0 means without limit."""
+        """Return the lifetime of the login that this SASL exchange completed, or 0 if it never expires."""
         limits = [limit for limit in (self.session_ms_max, exchange.session_ms_max) if limit]
         return min(*limits, SESSION_MS_MAX) if limits else 0
 
@@ -54,14 +54,14 @@ def identify(session: Session, exchange: ServerExchange) -> None:
 async def login_step(
     exchange: ClientExchange | ServerExchange, step: Callable[P, T], *args: P.args, **kwargs: P.kwargs
 ) -> T:
-    """Run a step of `exchange`: on a thread if it blocks. Raises LoginFailed."""
+    """Run one step of a SASL exchange, on a worker thread if the mechanism can block. Raises LoginFailed."""
     return await in_worker(step, *args, **kwargs) if exchange.blocks else step(*args, **kwargs)
 
 
 class NodeUsers:
-    """Decides which senders are other nodes of the cluster if there is no authorizer, which would check CLUSTER_ACTION.
+    """Decides which senders are other nodes of the cluster. Used without an authorizer, in place of CLUSTER_ACTION.
 
-    On a listener with logins, these are super users and the user with which this node logs in to other nodes. On a
+    On a listener with logins, nodes are the super users and the user with which this node logs in to other nodes. On a
     listener without logins, clients and nodes look the same, so every sender counts as a node.
 
     `by_listener` has the principals of nodes, for each listener with logins. Its owner may replace it.

@@ -36,13 +36,14 @@ from millstream.protocol.messages.api_versions import ApiVersionsResponse
 
 BACKOFF_S_MIN = 0.02
 BACKOFF_S_MAX = 0.5
-# Time to connect. Only a host that drops packets exceeds it: others accept or refuse a connection within milliseconds.
+# The timeout for connecting. It expires only if packets are dropped: a reachable host accepts or refuses at once.
 CONNECT_TIMEOUT_S = 2.0
-# Time to connect with TLS. A busy node takes longer for its part of a TLS handshake.
+# The timeout for connecting with TLS. It is longer than without TLS, because a busy node is slow in the handshake.
 TLS_CONNECT_TIMEOUT_S = 10.0
-# Time for the response to ApiVersions. Longer, because a busy node accepts connections before it can answer.
+# The timeout for the ApiVersions response. It is longer than CONNECT_TIMEOUT_S, because a busy node accepts connections
+# before it can answer.
 API_VERSIONS_TIMEOUT_S = 10.0
-# A node that closes the connection on this many ApiVersions requests is taken for a version that does not support them.
+# If a node disconnects on this many ApiVersions requests, it is assumed to run an old release without that API.
 API_VERSIONS_ATTEMPTS = 2
 # A login that expires is renewed after this fraction of its lifetime. That leaves much time, because the other node
 # answers earlier requests before the new login.
@@ -224,7 +225,7 @@ class PeerConnection:
         return PeerLink(self._client_id, self._loop, self._link_ended)
 
     async def _log_in(self, link: PeerLink, login: ClientExchange, address: Address) -> int:
-        """Log in over `link`. Returns how many ms the login is valid. 0 means without limit."""
+        """Log in over `link`. Returns the lifetime of the login in ms, or 0 if it never expires."""
         try:
             async with asyncio.timeout(self._api_versions_timeout_s):
                 return await link.log_in(login)

@@ -36,7 +36,7 @@ API_VERSIONS_VERSION = 4
 
 Range = tuple[int, int]
 
-# The API versions that are assumed for a node that does not answer ApiVersions, as the first releases did not.
+# The API versions of Millstream's first releases. They are assumed for any node that does not answer ApiVersions.
 _FIRST_RELEASES: Mapping[int, Range] = {
     PrivateApiKey.RAFT_MESSAGES: (0, 0),
     PrivateApiKey.JOIN_QUORUM: (0, 0),
@@ -98,7 +98,7 @@ class PeerLink(asyncio.Protocol):
         )
 
     async def log_in(self, login: ClientExchange) -> int:
-        """Log in to the other node, and return how many ms the login is valid. 0 means without limit.
+        """Log in to the other node, and return the lifetime of the login in ms, or 0 if it never expires.
 
         Raises LoginFailed or PeerUnreachable."""
         response: Response | None = None
@@ -209,7 +209,7 @@ class PeerLink(asyncio.Protocol):
 
 
 class NoCommonVersion(Exception):
-    """Both nodes support no common version of an API. The message says which node to upgrade."""
+    """No version of an API is supported by both nodes. The message says which node to upgrade."""
 
 
 @dataclass(slots=True)
@@ -223,7 +223,7 @@ class PeerVersions:
 
     @property
     def is_assumed(self) -> bool:
-        """Whether the node did not answer ApiVersions, so that the ranges are those of the first releases."""
+        """Whether the node did not answer ApiVersions. `ranges` then has the API versions of the first releases."""
         return self.features is None
 
     @classmethod
@@ -236,7 +236,7 @@ class PeerVersions:
 
     @classmethod
     def assumed(cls, node: str) -> PeerVersions:
-        """The versions of an old node, which closes the connection when it gets ApiVersions."""
+        """Return the API versions of the first releases, for an old node that disconnects when it gets ApiVersions."""
         return cls(node, _FIRST_RELEASES)
 
     def common(self, key: int, oldest: int, newest: int) -> int:

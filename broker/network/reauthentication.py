@@ -1,7 +1,7 @@
 """Logging in again on an open connection (KIP-368, connections.max.reauth.ms).
 
-The client repeats the login in time, as the same user and with the same mechanism. If it does not, its next request
-closes the connection. Connections without this limit do not use this class.
+Before its login expires, the client repeats it as the same user and with the same mechanism. If it does not, its next
+request closes the connection. Connections whose login never expires do not use this module.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from millstream.protocol.messages.sasl import (
     SaslHandshakeResponse,
 )
 
-# A client may not log in again sooner than this.
+# The shortest time between two logins on one connection. An earlier SaslHandshake gets ILLEGAL_SASL_STATE.
 INTERVAL_MS_MIN = 1000
 
 _LOGIN_KEYS = tuple(struct.pack(">h", key) for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE))
@@ -87,7 +87,7 @@ class Reauthentication:
         except LoginFailed as error:
             host = self._connection.session.client_host
             self.closing_warnings.write("client %s: the new login with %s failed: %s", host, self._mechanism, error)
-            await asyncio.sleep(self._rules.failure_delay_ms / 1000)  # slows down guessing
+            await asyncio.sleep(self._rules.failure_delay_ms / 1000)  # slows down password guessing
             self._connection.drain()
             self._connection.stop_reading()
             return SaslAuthenticateResponse(

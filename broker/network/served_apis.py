@@ -64,7 +64,7 @@ class Route:
 
 
 def error_response(response: type, code: ErrorCode, message: str = "") -> object | None:
-    """A response with only an error. None if it has no field for an error of the whole request."""
+    """Build a response that has only an error. Returns None if the response type has no top-level error code."""
     answer: Any = response()
     if not hasattr(answer, "error_code"):
         return None

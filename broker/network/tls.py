@@ -24,7 +24,7 @@ from millstream.broker.platform.clock import Clock
 logger = logging.getLogger(__name__)
 
 HANDSHAKE_TIMEOUT_S = 10.0
-# How long a closed connection waits for the client's last message.
+# How long a connection that the broker closes waits for the client to close its side too.
 SHUTDOWN_TIMEOUT_S = 2.0
 _DISCARDED_BYTES = 64 * 1024
 # After an error such as too many open files, accepting pauses.
@@ -111,7 +111,7 @@ class TlsAcceptor:
                 except OSError as error:
                     if error.errno in _NO_DESCRIPTORS:
                         self._warnings.write("listener %s cannot accept connections: %s", self._listener_name, error)
-                        await asyncio.sleep(ACCEPT_PAUSE_S)  # until other connections have ended
+                        await asyncio.sleep(ACCEPT_PAUSE_S)  # meanwhile, other connections may free descriptors
                     continue
                 connection, protocol = self._new_protocol()
                 connection.session.client_host = client_host(address)
@@ -147,19 +147,22 @@ class TlsAcceptor:
                     self._refused(connection, _handshake_problem(error))
                     await self._send_alert(copy, handshake.alert)
                     connection.listener.remove(connection)
-        except OSError as error:  # also timeouts
+        except OSError as error:  # includes the TimeoutError of a slow handshake
             self._refused(connection, _handshake_problem(error))
             connection.listener.remove(connection)
         finally:
             handshake.end()
 
     async def _send_alert(self, client: socket.socket, alert: bytes) -> None:
-        """Send the TLS alert that says why the handshake failed. Without it, clients retry as after a restart."""
+        """Send the TLS alert that says why the handshake failed.
+
+        Without the alert, a client only sees a closed connection, as when a broker restarts, and retries."""
         with suppress(OSError, TimeoutError):
             async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
                 await self._loop.sock_sendall(client, alert)
                 client.shutdown(socket.SHUT_WR)
-                # If data of the client were left unread, the system would discard the alert.
+                # Read until the client closes. Closing a socket with unread data resets the connection, and the alert
+                # could be lost.
                 while await self._loop.sock_recv(client, _DISCARDED_BYTES):
                     pass
 

@@ -42,14 +42,15 @@ CHECKPOINT_RETRY_MS = 5_000
 # How often the node tries to open offline partitions.
 OFFLINE_RETRY_S = 5.0
 DESCRIPTORS_CHECK_S = 1.0
-# How often deleted files are removed. A topic can have a shorter delay than the broker.
+# How often the node checks for deleted files that are due for removal. It does not follow the broker's delay for
+# deleting files, because a topic can set a shorter `file.delete.delay.ms`.
 REMOVAL_CHECK_S = 1.0
 LATE_TRANSACTIONS_CHECK_S = 300.0
 # The shortest pause between compaction runs, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
 COMPACTION_PERIOD_S_MIN = 0.1
 # Logs checked for retention before the event loop serves requests again.
 LOGS_PER_STEP = 50
-# Journal entries replayed before the event loop serves requests again: about a millisecond.
+# How many journal entries are replayed at a time. Between two such steps, the event loop serves requests.
 ENTRIES_PER_STEP = 64
 # Partitions checked for hanging transactions before the event loop serves requests again.
 PARTITIONS_PER_STEP = 500
@@ -327,7 +328,7 @@ class Housekeeping:
         if log is self._compacting:
             async with self._compaction_lock:
                 # The lock is taken only to wait for the running compaction. No further compaction of this log begins,
-                # because the caller is inside `repairing`.
+                # because the caller has marked the log with the context manager `repairing`.
                 pass
         async with self._checkpoint_lock:
             if log.is_dirty:
@@ -360,7 +361,8 @@ class Housekeeping:
             failure = error
         async with self._checkpoint_lock:
             self._logs.finish_reopening(self._clock.now_ms(), failure)
-            # Ignore an error: it means that the journal has failed, and accepts no later entry either.
+            # A StorageError here means that the journal has failed. It can be ignored, because a failed journal also
+            # refuses all later entries.
             with suppress(StorageError):
                 self._logs.journal_returned(self._journal)
 

@@ -11,7 +11,7 @@ from millstream.broker.network import Dispatcher, Listener, ListenerLimits, Open
 from millstream.broker.network.binding import bind
 from millstream.broker.node.security import NodeSecurity
 
-# Connections of other nodes that are accepted when those of clients have reached their limit.
+# The most connections reserved for other nodes, so that they can still connect when clients have reached their limit.
 CONNECTIONS_FOR_NODES = 64
 
 

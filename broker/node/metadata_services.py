@@ -165,7 +165,7 @@ class MetadataServices:
         )
 
     def _log_does_not_arrive(self) -> None:
-        """Report that a controller has accepted this node for seconds, but no Raft message has come in."""
+        """Report that no Raft message has arrived, although a controller accepted this node seconds ago."""
         senders = self.controller_senders
         if senders is not None and senders.refused and not self.services.state.serves_clients:
             advice = "add it to super.users"

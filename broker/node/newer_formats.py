@@ -1,7 +1,8 @@
-"""Finds files of partitions and of the journal that a newer version wrote, before a start changes anything.
+"""Refuses to start a node if a newer release wrote its partition files or journal entries in an unknown format.
 
-Recovery would take them for damaged ones. It would replace checkpoint files and skip journal entries, and the newer
-version could not go on afterwards. The metadata log and the segments of the journal have checks of their own.
+The check runs before recovery, which would treat such data as damaged. Recovery would replace checkpoint files and skip
+journal entries, and the newer release could not use the directory afterwards. The metadata log and the segments of the
+journal have checks of their own.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ Start:
 3. Bind the listeners and join the metadata quorum.
 4. Register as a broker. When the metadata image contains the registration, open the partitions, start leading or
    following them, and load group coordinators.
-5. Accept clients. The processes of one service wait for each other first, and a set-up file is applied.
+5. Accept clients. Before that, the nodes of `serve --processes` wait for each other, and any set-up file is applied.
 
 Stop:
 1. Move leadership to other brokers.
@@ -217,7 +217,7 @@ class Node:
             await self._register()
 
     async def _register(self) -> None:
-        """Register with the controller. Waits for one without a time limit, unless this node fails."""
+        """Register with the controller. Waits without a time limit until a controller answers or this node fails."""
         joining = asyncio.ensure_future(
             self._metadata_services.join(
                 self.endpoints, self._partitions.files, may_lack_records=self._storage.may_lack_records
@@ -439,7 +439,7 @@ class Node:
         self._partitions.fail_all(reason)
         is_registered = self._dynamic_config.static.is_broker and not self._state.waits_for_controller
         if self._metadata_services.lifecycle.has_other_brokers or not is_registered:
-            # Other brokers have replicas and should take over. This node's metadata image is no longer updated.
+            # Stop this node, because its metadata image is no longer updated. Any other brokers then take over.
             self._fail(reason)
 
     def _write_refused(self, partition: Partition, error: Exception) -> None:

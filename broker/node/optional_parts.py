@@ -39,7 +39,9 @@ if TYPE_CHECKING:
 
 
 class OptionalParts:
-    """Owns the optional parts of one node. The node calls the methods in this order. Each skips the parts that are off.
+    """Owns the parts of a node that a setting turns on, such as tiered storage and the schema registry.
+
+    The node calls the methods in the order in which they are defined. Each method skips the parts that are off.
 
     `other_processes` has the admin ports of the other nodes of `serve --processes`, see `Node`."""
 
@@ -85,7 +87,7 @@ class OptionalParts:
     # --- building ----------------------------------------------------------------------------------------------
 
     def measured(self, commit: Callable[[], int]) -> Callable[[], int]:
-        """Returns the journal's `commit`, which is timed if the node has metrics."""
+        """Wrap the journal's `commit` function to measure its duration. Returns it unchanged if metrics are off."""
         self._meter = build_meter(self._config)
         return commit if self._meter is None else self._meter.measured_commit(commit)
 
@@ -278,7 +280,9 @@ def _import_console() -> type[Console]:
 
 
 def http_tls(listeners: Sequence[Listener], *, is_enabled: bool) -> ssl.SSLContext | None:
-    """The TLS context for an HTTP server: it follows the certificate of the first listener with TLS. None if off."""
+    """Return the TLS context for an HTTP server, or None if not `is_enabled`.
+
+    The context always uses the current certificate of the first listener with TLS."""
     if not is_enabled:
         return None
     from millstream.broker.security.tls import following_context
@@ -322,7 +326,7 @@ def build_telemetry(core: NodeCore) -> ClientTelemetry | None:
 
 
 def build_object_store(config: BrokerConfig, platform: Platform) -> ObjectStore | None:
-    """Returns None without tiered storage. Raises ConfigError."""
+    """Build the object store for tiered storage. Returns None if tiered storage is off. Raises ConfigError."""
     if not config.remote_log_storage_system_enable or not config.is_broker:
         return None
     from millstream.broker.extensions.tiering.cloud_store import open_object_store
@@ -353,7 +357,9 @@ def build_tiering(core: NodeCore, partitions: PartitionTable, metadata: Metadata
 
 
 class Mirroring:
-    """Runs this node's mirrors. Their code is loaded only for the first mirror in the metadata, or mirror command."""
+    """Runs this node's mirrors.
+
+    The mirroring code is imported only when the metadata has a mirror, or a mirror command arrives."""
 
     def __init__(self, services: Services, metadata: MetadataServices) -> None:
         self._services = services

@@ -63,7 +63,9 @@ def run_node(
     SIGUSR1 writes the stacks of all threads and the state of the node to the log.
 
     `reports` gets the state of the node. The default is the service manager that started this process.
-    `other_processes` and `on_checked`: see `Node`. `on_joined`: see `OnJoined`.
+    `other_processes` has the admin ports of the other nodes of `serve --processes`.
+    `on_checked` is called after the checks of the data directory, before anything in it changes.
+    `on_joined` is called when the controller has registered this node.
 
     Raises the exceptions of `Node.start` and `Node.set_up`.
     """
@@ -150,7 +152,7 @@ async def _serve(
 async def _wait_for_others(
     node: Node, on_joined: OnJoined, on_stopping: Callable[[signal.Signals], None], reports: Reports
 ) -> None:
-    """Wait until the other processes of the service have joined.
+    """Wait until the other nodes of `serve --processes` have joined the cluster.
 
     A signal ends the wait. The node then finishes its start, and stops in order."""
     _stop_on_signals(node, asyncio.get_running_loop(), on_stopping)
@@ -205,7 +207,7 @@ def _end_by_signal(number: int, frame: FrameType | None) -> NoReturn:
 
 
 def _tune_garbage_collector() -> None:
-    """Collect rarely, and never the objects that exist now.
+    """Make the garbage collector run rarely, and skip all objects that exist now.
 
     Requests create no reference cycles, and the existing objects live as long as the process. With the default settings
     the collector takes about a tenth of the CPU time of a small produce request.
