@@ -34,7 +34,8 @@ _Staged = tuple[Ready, Snapshot | None]
 class ReadyLoop:
     """Takes the output of the Raft core, one `Ready` at a time: stores it, sends its messages, and has it applied.
 
-    `process_ready(ready, snapshot)` applies a Ready. `on_failure` is called once, with the error that ended it."""
+    `process_ready(ready, snapshot)` applies a Ready.
+    `on_failure` is called once, with the error that ended the loop."""
 
     def __init__(
         self,

@@ -457,7 +457,7 @@ class Connection(asyncio.Protocol):
     def close_if_idle_since(self, oldest_ms: int) -> bool:
         """Close the connection if it was not active since `oldest_ms`. Returns whether it was closed.
 
-        Called periodically: `is_active` is cheaper to maintain than the time of each read."""
+        Called periodically. Reads only set the flag `is_active`, which is cheaper than storing their time."""
         # A connection that is closing sends no more responses, so unanswered requests do not keep it open.
         is_busy = self.unanswered_requests > 0 or self._unmuting is not None
         if self.is_active or (is_busy and self._closing is None):

@@ -1,8 +1,9 @@
 """Frames of requests while they arrive.
 
-`PartialFrame` keeps the pieces of a frame, and joins them once. A large frame would then be copied twice, because the
-event loop has copied it into pieces of 256 KiB. So its rest is received directly into a buffer for the whole frame.
-Until that is full, `LargeFrame` replaces the connection as the transport's protocol, and passes all other events on.
+`PartialFrame` keeps the pieces of a frame, and joins them once. That copies the data twice: the event loop
+copies it into pieces of 256 KiB, and the join copies it again. To avoid this, the rest of a large frame is received
+directly into a buffer for the whole frame. Until the buffer is full, `LargeFrame` replaces the connection as the
+transport's protocol, and passes all other events on.
 """
 
 from __future__ import annotations
