@@ -59,10 +59,10 @@ class LogOpening:
     ) -> None:
         self._new_creation_id = new_creation_id
         self.offline: dict[TopicPartition, str] = {}
-        # Partitions that may be opened later, with the known size of their journal entries in bytes.
+        # Offline partitions that may be opened later, with the known size of their journal entries in bytes.
         self.reopenable: dict[TopicPartition, int] = {}
         # Partitions whose directory was missing in an earlier run, and that an operator has put back since. The
-        # checkpoint files describe the directory that had replaced it.
+        # checkpoint files still describe the substitute directory that the node used meanwhile.
         self.put_back: set[TopicIdPartition] = set()
         # What recovery does with valid records that follow a gap in a log.
         self.later_segments = LaterSegments.REMOVE
@@ -206,7 +206,7 @@ class LogOpening:
             self.refuse(key, error)
 
     def _name_refused(self, identity: LogIdentity) -> None:
-        """Write the creation id of a refused directory to the checkpoint files, if they have none.
+        """Write the creation id of a directory that could not be loaded to the checkpoint files, if they have none.
 
         An operator may remove the creation id to continue with the records that are left. That is only noticed if the
         checkpoint files have the id, and there may have been no checkpoint yet."""
@@ -387,8 +387,9 @@ class LogOpening:
             )
 
     def _without_closed_sizes(self, whole: list[LogReplay]) -> list[LogReplay]:
-        """Durably remove the recorded sizes of these logs before they change. Otherwise the next start would report a
-        log as truncated."""
+        """Durably remove the log sizes that the last clean shutdown recorded, before these logs change.
+
+        Otherwise the next start would compare a log with its outdated size, and report it as truncated."""
         keys = {(replay.log.topic, replay.log.partition) for replay in whole}
         if all(self._closed_sizes.get(key) is None for key in keys):
             return whole

@@ -28,7 +28,7 @@ METADATA_FILE = "partition.metadata"
 DELETE_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 NAME_BYTES_MAX = 255
-# The creation id of a directory that an earlier version created.
+# Stands for a missing creation id: earlier versions did not write this random number into `partition.metadata`.
 UNKNOWN_CREATION = 0
 
 
@@ -57,7 +57,7 @@ def parse_directory_name(name: str) -> tuple[str, int] | None:
 
 
 def renamed(topic: str, partition: int, topic_id: bytes, suffix: str) -> str:
-    """Returns the new directory name. Long topic names are shortened to the file system's limit."""
+    """Returns the name for a deleted or stray partition directory. Shortens topic names that would not fit."""
     ending = f"-{partition}.{topic_id.hex()}{suffix}"
     return topic[: NAME_BYTES_MAX - len(ending)] + ending
 
@@ -102,7 +102,9 @@ UNKNOWN_LEADER = -1
 
 
 class CatchUpSource:
-    """The `copy-source` file of one log. `leader_id` is None if the log is complete."""
+    """The `copy-source` file, which names the leader from which a new replica catches up.
+
+    `leader_id` is None if the log is not catching up."""
 
     __slots__ = ("_disk", "_new_files", "_path", "leader_id")
 
@@ -123,7 +125,7 @@ class CatchUpSource:
         self.leader_id = leader_id
 
     def end_catch_up(self) -> None:
-        """Remove the file, because the replica is in sync."""
+        """Remove the `copy-source` file, because the replica has caught up and is in sync."""
         if self.leader_id is None:
             return
         self.leader_id = None
@@ -156,7 +158,7 @@ class DelayedDeletions:
         self._due.append((due_ms, path))
 
     def add_delayed(self, path: str, *, delay_ms: int) -> None:
-        """Add a path from a worker thread, which has no clock."""
+        """Like `add`, for worker threads, which do not know the time. The delay starts at the next `take`."""
         with self._lock:
             self._delayed.append((delay_ms, path))
 
@@ -211,7 +213,10 @@ class NewFiles:
         self.paths[path] = None
 
     def current(self) -> tuple[str, ...]:
-        """Returns a snapshot of the paths. Without the GIL, only `copy` is safe while the other thread removes some."""
+        """Returns the paths as they are now.
+
+        The checkpoint's thread may remove paths meanwhile. Without the GIL, `copy` is then safe, but iterating is
+        not."""
         return tuple(self.paths.copy())
 
     def make_durable(self) -> None:

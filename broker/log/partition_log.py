@@ -232,7 +232,7 @@ class PartitionLog:
     def begin_sync(self) -> SegmentSync | None:
         """Returns a `SegmentSync` that makes all written records durable. Any thread may run it.
 
-        If it has run before `write_out`, the committer has nothing more to sync, and other appends do not wait for it.
+        Running it before `write_out` takes this sync out of the group commit, so other appends do not wait for it.
         Returns None if the records must be written to the journal instead, see synced_entries.py."""
         point, files = self.recovery, self.recovery.files
         if self.creation_id == UNKNOWN_CREATION or point.has_new_start or files is None or files.sync_failure:
@@ -290,7 +290,7 @@ class PartitionLog:
     def sync_failed(self, error: BaseException) -> None:
         """Record that a sync of this log has failed.
 
-        The system reports that only once, so later syncs prove nothing.
+        The kernel reports a write error only once, so a later successful sync does not prove that the data is durable.
 
         Can be called from any thread."""
         if self.recovery.files is not None:
@@ -425,7 +425,9 @@ class PartitionLog:
     def read_for_catch_up(
         self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool
     ) -> ReadResult:
-        """Like `read`, for a replica that catches up. Also checks the fields that have no checksum."""
+        """Like `read`, for a replica that catches up. Also checks base offsets and leader epochs.
+
+        The batch checksum does not cover these fields, so the replica could not notice that they are damaged."""
         read = self.read(offset, max_bytes=max_bytes, max_offset=max_offset, at_least_one_batch=at_least_one_batch)
         try:
             is_expected = at_least_one_batch and offset < min(max_offset, self.written_end_offset)
@@ -442,7 +444,7 @@ class PartitionLog:
         )
 
     def offset_of_max_timestamp(self, *, max_offset: int) -> TimestampOffset | None:
-        """Returns the first record with the largest timestamp below `max_offset`."""
+        """Among the records below `max_offset`, returns the first one that has the largest timestamp."""
         return reading.offset_of_max_timestamp(self.segments, start_offset=self.log_start_offset, max_offset=max_offset)
 
     def timestamp_at(self, offset: int) -> int | None:
@@ -476,12 +478,12 @@ class PartitionLog:
         return self.producer_states.active()
 
     def batch_refused(self, records: Buffer) -> None:
-        """Record that a client's batch was not appended, so that its producer's later ones wait.
+        """Record that a client's batch was not appended, so that later batches of its producer cannot overtake it.
 
         See first_batches.py."""
         states = self.producer_snapshots.states
         if states is not None:
-            with suppress(KafkaError):  # not a batch
+            with suppress(KafkaError):  # `records` has no valid batch header, so the producer is unknown
                 states.batch_refused(peek_batch_header(records, 0))
 
     def begin_leading(self) -> None:
@@ -499,7 +501,7 @@ class PartitionLog:
         unstable = self.producer_states.first_unstable_offset(high_watermark)
         if unstable is None:
             return high_watermark
-        # DeleteRecords may have deleted the first records of an open transaction.
+        # Never return less than the log start offset: DeleteRecords may have deleted the start of an open transaction.
         return min(max(unstable, self.log_start_offset), high_watermark)
 
     def aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:

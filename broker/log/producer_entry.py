@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 BATCHES_KEPT = 5
 NO_OFFSET = -1
-SEQUENCE_MAX = 0x7FFF_FFFF  # is followed by 0
+SEQUENCE_MAX = 0x7FFF_FFFF  # after this sequence number, producers wrap around to 0
 
 
 class ProducedBatch(NamedTuple):

@@ -26,7 +26,7 @@ from millstream.checksum import crc32c
 from millstream.wal import CorruptionError
 
 SNAPSHOT_VERSION = 1
-# Producers are read and kept in blocks of this size. Finding one of them takes a few microseconds.
+# Encoded producers are kept in blocks of this many. Blocks are small, so that searching one is fast.
 PRODUCERS_PER_BLOCK = 50
 _PREFIX = Struct(">hI")
 _COUNT = Struct(">i")
@@ -52,7 +52,7 @@ class StoredProducer(NamedTuple):
 
 @dataclass(slots=True)
 class EncodedProducers:
-    """Some producers as a snapshot has them: their fields, and their batches."""
+    """A block of producers, encoded as in a snapshot file: their fixed-size fields and their latest batches."""
 
     fields: bytes
     batches: bytes
@@ -82,7 +82,7 @@ class EncodedProducers:
             position = _end_of_batches(self.batches, position)
 
     def split(self, index: int) -> tuple[ProducerEntry, EncodedProducers]:
-        """Returns the producer at `index`, and the others."""
+        """Returns the decoded producer at `index`, and a block of the remaining producers."""
         start = 0
         for _ in range(index):
             start = _end_of_batches(self.batches, start)
@@ -120,7 +120,7 @@ def _decode_entry(stored: StoredProducer, batches: bytes, position: int) -> Prod
     entry = ProducerEntry(stored.producer_epoch)
     for index in range(batches[position]):
         entry.add(*_BATCH.unpack_from(batches, position + 1 + index * _BATCH.size))
-    # The last timestamp may be that of a transaction marker.
+    # Use the stored timestamp instead of that of the last batch: a transaction marker may have been written later.
     entry.last_timestamp = stored.last_timestamp
     entry.coordinator_epoch = stored.coordinator_epoch
     entry.transaction_first_offset = stored.transaction_first_offset
@@ -132,7 +132,7 @@ def _end_of_batches(batches: bytes, position: int) -> int:
 
 
 def snapshot_file(blocks: Sequence[EncodedProducers]) -> list[bytes]:
-    """Returns the parts of a snapshot file. Reads all of them for the checksum."""
+    """Returns the content of a snapshot file as a list of buffers. Computes a checksum over all `blocks`."""
     body = [_COUNT.pack(sum(map(len, blocks)))]
     body += [block.fields for block in blocks]
     body += [block.batches for block in blocks]

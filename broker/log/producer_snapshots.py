@@ -42,7 +42,7 @@ from millstream.protocol.records import (
 from millstream.wal import CorruptionError
 
 SNAPSHOT_SUFFIX = ".snapshot"
-# Index of the field in `HeaderFields`.
+# Index of the batch attributes in a `HeaderFields` tuple.
 _ATTRIBUTES = 5
 LOADED_LATER_BYTES_MAX = 64 * 1024
 
@@ -63,7 +63,7 @@ class ProducerSnapshots:
     )
 
     def __init__(self, disk: Disk, directory: str, *, snapshots: Iterable[int] = (), empty_until: int) -> None:
-        """`snapshots` are the offsets of the existing files."""
+        """`snapshots` are the offsets of the snapshot files that exist in `directory`."""
         self._disk = disk
         self._directory = directory
         self._snapshots: SortedList[int] = SortedList(snapshots)
@@ -75,7 +75,7 @@ class ProducerSnapshots:
         self._is_closing = False
 
     def share(self, limit: ProducerLimit) -> None:
-        """Count idle producers towards the limit of the node."""
+        """Count this log's idle producers (those kept in encoded form) towards the limit that all logs share."""
         self._limit = limit
         if self.states is not None:
             self.use(self.states)
@@ -108,7 +108,9 @@ class ProducerSnapshots:
         return self.states is not None and len(self.states) > ENCODED_AT_ONCE
 
     def load_if_large(self, segments: LogSegments, end_offset: int) -> None:
-        """Load the producer state during the start if its snapshot is large. Later, this would stop the event loop."""
+        """Load the producer state at startup if its snapshot is large.
+
+        Loading it on first use would block the event loop while it serves clients."""
         if self._snapshots and self._disk.size(self._path(self._snapshots[-1])) > LOADED_LATER_BYTES_MAX:
             self.load(segments, end_offset)
 
@@ -192,7 +194,7 @@ class ProducerSnapshots:
         self._drop_superseded([segment.base_offset for segment in segments])
 
     def shrink(self) -> Iterator[None]:
-        """Encode active producers and make them idle, so that `begin_large_snapshot` is fast.
+        """Encode producers in advance and move them to `states.idle`, so that `begin_large_snapshot` is fast.
 
         Each step takes about two milliseconds."""
         states = self.states
@@ -203,7 +205,9 @@ class ProducerSnapshots:
                 yield
 
     def begin_large_snapshot(self, segments: LogSegments, end_offset: int) -> LargeSnapshot | None:
-        """Returns the snapshot that the checkpoint must write, or None. Call `take_snapshot` before."""
+        """Returns a snapshot that is too large for the event loop, for the checkpoint's thread to write.
+
+        Returns None if none is needed. Call `take_snapshot` first, which writes small snapshots."""
         states = self.states
         if states is None or not states.changed or len(states) <= ENCODED_AT_ONCE:
             return None
@@ -224,13 +228,13 @@ class ProducerSnapshots:
         return self.states is not None and self.states.changed
 
     def give_up_large_snapshot(self) -> None:
-        """Leave the large snapshot of a failed checkpoint to the next one."""
+        """Mark the state as changed after a failed checkpoint, so that a later checkpoint writes the snapshot."""
         self._collect()
         if self.states is not None:
             self.states.changed = True
 
     def _collect(self) -> None:
-        """Add the large snapshot to the list of snapshots, if the checkpoint has written it."""
+        """Add the snapshot that the checkpoint's thread was writing to `_snapshots`, if it is complete."""
         snapshot = self._in_progress
         if snapshot is not None and snapshot.is_published:
             self._in_progress = None
@@ -244,7 +248,7 @@ class ProducerSnapshots:
         return f"{self._directory}/{offset:020d}{SNAPSHOT_SUFFIX}"
 
     def _drop_superseded(self, segment_starts: Sequence[int]) -> None:
-        # The second newest stays until the newest is synced, in case a crash damages the newest.
+        # Keep the two newest snapshots: the newest may not be synced yet, so a crash could damage it.
         kept = set(self._snapshots[-2:])
         for start in segment_starts:
             kept.update(self._up_to(start)[-1:])
@@ -268,7 +272,7 @@ class ProducerSnapshots:
         self.states = None
 
     def adopt(self, states: ProducerStates, segments: LogSegments, end_offset: int) -> None:
-        """Use `states`, the producers of the records before an empty log, and write their snapshot.
+        """Give an empty log the producer state of earlier records that it never had, and write a snapshot of it.
 
         Raises StorageError."""
         states.changed = True
@@ -335,7 +339,7 @@ def _replay_segment(states: ProducerStates, segment: Segment, start_offset: int,
 
 
 def replay_batches(states: ProducerStates, records: Buffer) -> None:
-    """Update `states` with whole batches."""
+    """Update the producer state `states` with each batch in `records`."""
     for position, header in iterate_batches(records):
         if header.producer_id >= 0:
             _replay_batch(states, header, partial(_part, records, position, header))
@@ -373,8 +377,8 @@ def _end_transaction(
 
 # A producer snapshot that is too large for the event loop: the checkpoint's thread writes it.
 #
-# The log may be truncated in the meantime. The snapshot then describes records that no longer exist, and must not get
-# its name.
+# The log may be truncated in the meantime. The snapshot then describes records that no longer exist, so its temporary
+# file must not be renamed to `<offset>.snapshot`.
 
 
 class LargeSnapshot:
@@ -409,6 +413,6 @@ class LargeSnapshot:
     def cancel(self) -> None:
         """Keep `publish` from renaming the file, because the log was truncated.
 
-        If it is too late, the caller removes it."""
+        If the file has been renamed already, the caller must remove it."""
         with self._lock:
             self._is_cancelled = True

@@ -36,7 +36,7 @@ from millstream.broker.log.producer_snapshot_format import (
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import TRANSACTIONAL_BIT, BatchHeader, HeaderFields
 
-# Limit of the producers of one partition that are kept as objects. The others are in `IdleProducers`.
+# How many producers of one partition are kept as Python objects. Further ones are kept encoded, in `IdleProducers`.
 ACTIVE_MAX = 5_000
 # How many producers are encoded at once. This takes about two milliseconds.
 ENCODED_AT_ONCE = 500
@@ -45,7 +45,8 @@ ENCODED_AT_ONCE = 500
 VERIFICATIONS_MAX = 10_000
 # An open transaction is late once its producer has written nothing for the maximum transaction timeout plus this time.
 LATE_AFTER_TIMEOUT_MS = 5 * 60_000
-# How many expiry checks are remembered. An idle producer expires at most 1/20 of `producer.id.expiration.ms` too late.
+# How many (time, log end offset) pairs `expire` remembers, to estimate when a producer last wrote. With 20, an idle
+# producer expires at most 1/20 of `producer.id.expiration.ms` too late.
 CHECKS_KEPT = 20
 # The shortest time for which producers are kept after a start or a truncation, when it is unknown when they last wrote.
 # They may still retry a batch, which clients do for at most five minutes by default.
@@ -144,7 +145,7 @@ class ProducerStates:
         return b"".join(snapshot_file(self.encoded()))
 
     def encoded(self) -> list[EncodedProducers]:
-        """All producers, as a snapshot has them."""
+        """Returns all producers, encoded as in a snapshot file."""
         return [*self.idle.blocks, encode_producers(self.entries.items())] if self.entries else self.idle.blocks
 
     def __len__(self) -> int:
@@ -224,7 +225,9 @@ class ProducerStates:
         self.first_batches.check(header)
 
     def batch_refused(self, header: BatchHeader) -> None:
-        """Record that a client's batch was not appended, for any reason, if the producer has no known batch here."""
+        """Record that a client's batch was not appended, so that later batches of its producer cannot overtake it.
+
+        Only needed if the producer has no known batch here. Otherwise the sequence check prevents that."""
         if header.producer_id >= 0 and ((entry := self.find(header.producer_id)) is None or entry.last_offset < 0):
             self.first_batches.refused(header)
 

@@ -26,7 +26,7 @@ from millstream.wal import CorruptionError
 # file. This covers one index interval and the next batch header.
 BEHIND_ENTRY_BYTES = 8 * 1024
 
-_WALK = Struct(">qi4xb6xi")  # base offset, length, magic, last offset delta
+_WALK = Struct(">qi4xb6xi")  # fields of a batch header: base offset, length, magic, last offset delta
 _unpack_walk = _WALK.unpack_from
 
 
@@ -125,7 +125,7 @@ def _locate(segments: LogSegments, offset: int) -> tuple[Segment, int]:
 
 
 def _stored_end(segment: Segment, position: int, limit: int, end_offset: int) -> tuple[int, int] | None:
-    """Returns the end of a stored slice that starts at `position`, as (position, next offset).
+    """Returns (end position, next offset) of a slice from `position` on that is sent directly from the file.
 
     The slice consists of whole batches that end at or before `limit` and `end_offset`. The end is found with the offset
     index and the headers after one index entry, without reading the other batches.
@@ -165,7 +165,7 @@ def _segment_after(segments: LogSegments, segment: Segment) -> Segment | None:
 
 
 def _first_batch(segment: Segment, position: int, data: bytes) -> tuple[bytes, int, int]:
-    """Returns the complete batch at `position`, even if it exceeds the limit."""
+    """Returns (bytes, size, next offset) of the batch at `position`. Reads all of it if `data` has only a part."""
     if len(data) < RECORD_BATCH_HEADER_SIZE:
         raise CorruptionError(f"{segment.log_path} ends inside a batch at byte {position}")
     base_offset, length, _, last_offset_delta = _unpack_walk(data)

@@ -39,7 +39,7 @@ class RecoverableLog(Protocol):
 class OffsetFiles(Protocol):
     """The checkpoint files of the node, which `CheckpointFiles` implements. Their changes are durable on return."""
 
-    # Why a sync has failed, so that the segments may lack records. Empty if none has.
+    # The error message of a failed sync, or "" if no sync has failed. After a failure, segments may lack records.
     sync_failure: str
 
     def sync_failed(self, error: BaseException) -> None: ...
@@ -50,7 +50,7 @@ class OffsetFiles(Protocol):
 
 
 class RecoveryPoint:
-    """The recovery point of one log, which is in `offset`."""
+    """The recovery point of one log: all records below `offset` are synced to its segment files."""
 
     __slots__ = ("_log", "_lowest_end_offset", "files", "has_new_start", "offset")
 
@@ -75,7 +75,9 @@ class RecoveryPoint:
     # --- truncation --------------------------------------------------------------------------------------------
 
     def prepare(self, end_offset: int, disk: Disk) -> None:
-        """Durably lower the offsets in the files. Can be called from any thread with its own disk."""
+        """Before a truncation, durably lower the recovery point and log start offset in the checkpoint files.
+
+        Any thread may call this, with a `Disk` that only this thread uses."""
         if self._is_above(end_offset):
             self._lower_files(end_offset, disk)
 
@@ -124,7 +126,7 @@ class RecoveryPoint:
 
         Returns the log start offset to record.
 
-        The arguments are those of the log when the checkpoint began. Runs on the checkpoint's thread."""
+        The arguments are the values that the log had when the checkpoint began. Runs on the checkpoint's thread."""
         self.offset = max(self.offset, end_offset)
         lowest = self._lowest_end_offset
         if lowest is not None:

@@ -1,9 +1,9 @@
-"""Saves the records that a partition got while its directory was missing, after an operator has put that one back.
+"""Saves the records that a partition received while its original directory was missing.
 
-The partition is served from the directory that was put back. The records of the other one cannot follow them: both have
-the same offsets. An operator may have deleted that directory, but the journal still has its latest records. They are
-written to a directory of their own, before the journal drops them. Large appends are only in the segments, so they are
-missing there.
+While the original is missing, the node writes to a substitute directory. When an operator puts the original back, it
+replaces the substitute and is served again. The substitute's records cannot be appended to it, because both use the
+same offsets. The operator may have deleted the substitute, but the journal still has its latest records. They are saved
+in a separate directory before the journal drops them. Large appends bypass the journal, so they cannot be saved.
 
     <data>/<topic>-<partition>.<topic id>-<creation id>-stray
 """
@@ -44,11 +44,11 @@ class ReplacedDirectories:
         self._replays: dict[PartitionLog, LogReplay] = {}
         # Logs whose saved records have gaps, because large appends are not in the journal.
         self._incomplete: set[PartitionLog] = set()
-        # Where the logs in the replaced directories ended, according to the journal.
+        # The log end offset that each substitute directory had reached, according to the journal.
         self.ends: dict[TopicIdPartition, int] = {}
 
     def apply(self, returned: LogReplay, entry: LogEntry) -> None:
-        """Apply a journal entry of a replaced directory to the log that keeps its records.
+        """Apply a journal entry of a substitute directory to the separate log in which its records are saved.
 
         `returned` is the replay of the directory that was put back."""
         key = (entry.topic_id, entry.partition)
@@ -90,7 +90,9 @@ class ReplacedDirectories:
         return LogReplay(create_log(self._disk, identity, log.config), VerifiedBatches(0), self._reserve_space, 0, 0, 0)
 
     def finish(self) -> dict[PartitionLog, StorageError]:
-        """Make the saved records durable. Returns the errors, by the log of the partition whose records failed."""
+        """Sync the directories in which the records of replaced directories were saved.
+
+        Returns the error for each partition where this failed. The key is the log that was put back."""
         failed = {}
         for returned, replay in self._replays.items():
             if replay.is_removed:

@@ -93,7 +93,7 @@ class LogReplay:
         return self.described in (UNKNOWN_CREATION, self.log.creation_id)
 
     def note_directory(self, entry: LogEntry) -> None:
-        """Update `described` if the entry names a directory. This entry and the following ones belong to it."""
+        """If the entry has a directory's creation id, remember that it and later entries belong to that directory."""
         if entry.creation_id or entry.kind == RESTARTED:  # earlier releases write RESTARTED without a creation id
             self.described = entry.creation_id
 
@@ -233,7 +233,7 @@ class LogReplay:
             # what follows them.
             offset = max(first, self.verified.start_offset)
         if offset <= self.log.log_end_offset:
-            # The missing records were dropped by this truncation.
+            # If the replay has found a gap (`hole`), it no longer matters: this truncation drops those records.
             self.hole = ""
             self._cut(offset)
         # The log start offset is never above the log end offset.

@@ -202,7 +202,9 @@ class Segment:
         return next((each for each in self.damage if each.start_offset <= offset < each.end_offset), None)
 
     def intact_bytes(self, position: int) -> int:
-        """Returns how many bytes come before the next damage, or the end. Raises KnownDamage if there are none."""
+        """Returns the number of bytes from `position` to the next damaged range, or to the end of the segment.
+
+        Raises KnownDamage if `position` itself is in a damaged range."""
         for damage in self.damage:
             if position < damage.position:
                 return damage.position - position
@@ -312,7 +314,7 @@ class Segment:
         return [index.path for index in (self.offset_index, self.time_index) if index.flush()]
 
     def seal(self) -> None:
-        """Write the indexes and release their memory. No batches follow."""
+        """Write the indexes and release their memory. Call it when no more batches will be appended."""
         self.time_index.append_if_later(self.max_timestamp, self.offset_of_max_timestamp)
         self.offset_index.seal()
         self.time_index.seal()

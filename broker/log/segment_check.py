@@ -43,7 +43,7 @@ from millstream.protocol.records import (
 )
 from millstream.wal import CorruptionError, StorageError
 
-# The limits of one step. A step holds the GIL for less than a millisecond.
+# The most that one call of `SegmentCheck.step` checks, so that it holds the GIL only briefly.
 STEP_BYTES = 256 * 1024
 STEP_BATCHES = 128
 # The unit in which a disk loses data.
@@ -99,7 +99,7 @@ class ExpectedSegment:
         try:
             epochs = log.leader_epochs.entries
         except CorruptionError:
-            epochs = []  # their file is missing, and the damage keeps the log from restoring them
+            epochs = []  # the leader epoch file is missing, and damaged batches prevent rebuilding it
         end_offset = log.segment_end_offset(log.segments.index_of(segment.base_offset))
         is_closed = segment is not log.segments.active
         return cls(
@@ -112,7 +112,7 @@ class ExpectedSegment:
         return self.epochs[index - 1][0] if index else -1
 
     def has_epoch(self, header: BatchHeader) -> bool:
-        """Whether the batch has the leader epoch of its offsets, as far as both are known."""
+        """Whether the batch has the leader epoch that the log expects at its offsets. True if either is unknown."""
         epoch, expected = header.partition_leader_epoch, self.epoch_of(header.last_offset)
         return epoch == expected or -1 in (epoch, expected)
 
@@ -132,7 +132,7 @@ class SegmentCheck:
         self.position = position
         self.is_done = False
         self._expected = expected
-        # The end of the last intact batch.
+        # The offset after the last intact batch.
         self._next_offset = max(offset, expected.base_offset)
         # Where the damage began, while the check looks for the next intact batch.
         self._damaged_from: int | None = None
@@ -194,7 +194,9 @@ class SegmentCheck:
             self.position += header.size_bytes
 
     def _doubt_last_batch(self) -> None:
-        """Start a damaged range at the current position, or at the previous batch if that follows an offset gap."""
+        """Start a damaged range at the current position, or at the previous batch if that follows an offset gap.
+
+        The checksum does not cover the base offset, so a gap may mean that this batch's base offset is damaged."""
         if self._after_gap is not None:
             self._damaged_from, self._next_offset, _ = self._after_gap
             self._after_gap = None
@@ -403,7 +405,7 @@ def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
 
 
 def is_damaged_at(log: CheckedLog, offset: int) -> bool:
-    """Check the first batch that ends at or after `offset` together with its neighbours."""
+    """Whether a check finds new damage in the first batch that ends at or after `offset`, or in its neighbours."""
     segment = log.segments[log.segments.index_of(offset)]
     if segment.damage:
         return False  # the segment's damage is known already, and reads skip it

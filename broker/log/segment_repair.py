@@ -38,7 +38,7 @@ from millstream.wal import CorruptionError, StorageError
 
 # Intact bytes are copied in parts of this size.
 PART_BYTES = 4 * 1024 * 1024
-# A repair leaves this much space to the appends of clients.
+# Disk space that must stay free when a segment is repaired, so that clients can still append.
 FREE_BYTES_KEPT = 4 * FREE_BYTES_MIN
 
 _PREFIX = Struct(">qiibI")  # base offset, length, leader epoch, magic, checksum
@@ -64,7 +64,7 @@ class NewSegment:
         self.size_bytes = 0
 
     def copy(self, position: int, end: int) -> int:
-        """Copy a part of these bytes of the old file. Returns the position of the next part."""
+        """Copy at most PART_BYTES of the old file's range [position, end). Returns where the next copy starts."""
         length = min(PART_BYTES, end - position)
         self.append([read_or_zeros(self.disk, self.old.log_path, length, position)])
         return position + length
@@ -86,7 +86,8 @@ class NewSegment:
         Such a batch has a valid checksum, but lies between an offset gap and damaged bytes."""
         known = self.old.damage
         found = SegmentCheck(self.expected, trusts_gaps=True).run(self.disk)
-        # Damage outside the known ranges means that such a batch overlaps later ones, so its base offset is wrong.
+        # Damage outside the known ranges means that a batch that was trusted after a gap overlaps later ones. Its base
+        # offset is wrong then.
         is_inside = all(
             any(outer.position <= each.position and each.end_position <= outer.end_position for outer in known)
             for each in found
@@ -103,7 +104,7 @@ class NewSegment:
         disk.sync_directory(self._log.directory)
 
     def _keep_end_offset(self) -> None:
-        """Append an empty batch if the last offsets have no records, so that the segment joins the next one."""
+        """Append an empty batch if the last offsets have no records, so that no gap precedes the next segment."""
         end_offset, last_offset = self.old.base_offset, self.expected.end_offset - 1
         for _, header in scan_headers(self.disk, self._path, 0, self.size_bytes):
             end_offset = header.next_offset
@@ -156,8 +157,8 @@ class DamageFilling:
         self.next_offset = max(damage.start_offset, log_start_offset)
         self._new = new
         self._written_end_offset = damage.start_offset
-        # Position up to which the damaged bytes were matched with batches of other replicas. None once a batch was
-        # taken without a match, or records were skipped.
+        # Position in the damaged file up to which the bytes were recognized as batches that other replicas sent. None
+        # once that position is unknown: an unrecognized batch was appended, or records were skipped.
         self._position: int | None = damage.position
 
     @property
@@ -195,7 +196,9 @@ class DamageFilling:
         return fits
 
     def _is_next_in_file(self, header: BatchHeader) -> bool:
-        """Whether the next damaged bytes were this batch: they have its offset and checksum, or its content."""
+        """Whether another replica's batch is the one that was stored at `_position` in the damaged file.
+
+        It is if the bytes there still have the same base offset and checksum, or the same content."""
         position, new = self._position, self._new
         if position is None or position + header.size_bytes > self.damage.end_position:
             return False

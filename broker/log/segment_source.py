@@ -20,7 +20,7 @@ from millstream.wal import File, StorageError, storage_error
 
 @dataclass(frozen=True, slots=True)
 class SegmentSource:
-    """A closed segment. `following_bytes` counts the records after it."""
+    """A closed segment. `following_bytes` is the total size of the log's later segments."""
 
     log: PartitionLog
     segment: Segment
@@ -76,7 +76,7 @@ class OpenSegment:
             raise storage_error(error, "read", path) from error
 
     def read(self, length: int, position: int) -> bytes:
-        """Read records. Raises StorageError."""
+        """Read `length` bytes of the segment file at `position`. Raises StorageError."""
         try:
             return self._file.pread(length, position)
         except OSError as error:

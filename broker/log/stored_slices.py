@@ -92,7 +92,9 @@ class StoredSlice:
         return self.held.descriptor() if self.held is not None else self._disk().descriptor(self.path)
 
     def read(self, size_bytes_max: int = NEVER_STORED) -> bytes:
-        """Returns the first bytes. Raises StorageError like `descriptor`, or if the file is too short."""
+        """Returns the bytes of the slice, at most the first `size_bytes_max`.
+
+        Raises StorageError if the slice is invalid, or if the file cannot be opened or is too short."""
         size = min(self._size, size_bytes_max)
         if self.held is not None:
             data = self.held.pread(size, self.position)

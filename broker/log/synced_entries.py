@@ -44,7 +44,8 @@ from millstream.wal import Entry, File, StorageError, SyncFailed
 class SegmentSync:
     """Syncs what one log has written since its last SYNCED entry or checkpoint.
 
-    `run` and `run_part` may be called on any thread, and by several at once. The others belong to the event loop."""
+    `run` and `run_part` may be called on any thread, and by several at once. Call the other methods only on the event
+    loop."""
 
     __slots__ = (
         "_disk",
@@ -60,7 +61,7 @@ class SegmentSync:
     def __init__(
         self, disk: LogDisk, sync_failure: Callable[[], str], sync_failed: Callable[[BaseException], None]
     ) -> None:
-        """`sync_failure()` returns why a sync of any segment has failed, if one has. `sync_failed` records that."""
+        """`sync_failed(error)` records a failed sync. `sync_failure()` returns the recorded reason, or "" if none."""
         self._sync_failure = sync_failure
         self._sync_failed = sync_failed
         self._disk = Disk(disk.filesystem, 1)
@@ -98,7 +99,7 @@ class SegmentSync:
             self._sync()
 
     def run_part(self, path: str, sync_part: Callable[[File], None]) -> None:
-        """Sync a part of a segment, so that the next `run` has less to write. Raises StorageError."""
+        """Sync a byte range of a segment with `sync_part`, so that `run` has less to write. Raises StorageError."""
         with self._running:
             try:
                 self._disk.sync(path, sync_part)

@@ -33,7 +33,7 @@ class Truncation:
     def prepare(self, disk: Disk) -> None:
         """Durably lower the recovery point and the log start offset.
 
-        `make` does this again if a checkpoint raised them in the meantime."""
+        If a checkpoint raises them before the truncation itself (`make`), that step lowers them again."""
         self._log.recovery.prepare(self._offset, disk)
         if self._restore_producers is not None:
             with suppress(StorageError):  # after a failure, the log loads its producers when it needs them
@@ -84,7 +84,7 @@ class FullTruncation:
         self._earlier = earlier
 
     def prepare(self, disk: Disk) -> None:
-        """Nothing to do."""
+        """Does nothing: `make` does all the work. Exists so that callers can use this like a `Truncation`."""
 
     def make(self) -> None:
         self._log.truncate_fully_and_start_at(self._offset)
@@ -92,4 +92,4 @@ class FullTruncation:
             self._log.continue_after(self._earlier.leader_epochs, self._earlier.producers)
 
     def sync(self, disk: Disk) -> None:
-        """Nothing to do."""
+        """Does nothing: `make` does all the work. Exists so that callers can use this like a `Truncation`."""

@@ -49,7 +49,7 @@ GIVE_UP_OR_KEEP = (
     "with the records that are left"
 )
 
-# Ending of segments that are kept, but are not part of the log.
+# File name suffix of segments that recovery takes out of the log, but does not delete.
 SET_ASIDE_SUFFIX = ".set-aside"
 # The end of a damaged segment is searched for valid batches, and copied, up to this size.
 SET_ASIDE_BYTES_MAX = 64 * 1024 * 1024
@@ -80,7 +80,7 @@ class VerifiedBatches:
         del self._fingerprints[kept:]
 
     def holds(self, header: BatchHeader) -> bool:
-        """Returns whether the log contains this batch. Assumed to be true below the verified part."""
+        """Returns whether the log contains this batch. Batches below `start_offset` are assumed to be there."""
         if header.base_offset < self.start_offset:
             return True
         index = bisect_left(self._offsets, header.base_offset)
@@ -92,15 +92,16 @@ class VerifiedBatches:
 
 
 def fingerprint(header: BatchHeader) -> int:
-    """Returns the checksum and the leader epoch. The checksum does not cover the epoch, and another epoch may have the
-    same bytes."""
+    """Returns a number that identifies a batch: its leader epoch and its checksum.
+
+    The checksum alone is not enough. It does not cover the epoch, and two leaders may have written the same bytes."""
     return (header.partition_leader_epoch & 0xFFFF_FFFF) << 32 | header.crc
 
 
 class LaterSegments(Enum):
     """What recovery does with valid records that do not continue those before them."""
 
-    # Remove them: the journal has all acknowledged records above the recovery point.
+    # Remove the records: the journal has all acknowledged records above the recovery point.
     REMOVE = auto()
     # Change nothing, and raise MissingRecords: no crash explains the gap.
     REFUSE = auto()
@@ -109,7 +110,7 @@ class LaterSegments(Enum):
 
 
 class MissingRecords(CorruptionError):
-    """Records above the recovery point are missing, although others follow them."""
+    """Records above the recovery point are missing, although the log has later records."""
 
 
 class UnsyncedTail:
@@ -282,7 +283,7 @@ class UnsyncedTail:
         )
 
     def _unused_name(self, path: str) -> str:
-        """Returns a name for a file that is set aside. It replaces no earlier one."""
+        """Returns `path` with the suffix for files that are set aside, and with a number if that name is taken."""
         name, number = path + SET_ASIDE_SUFFIX, 1
         while self._disk.exists(name):
             number += 1
@@ -305,7 +306,7 @@ class UnsyncedTail:
                 self._disk.rename(segment.log_path, self._unused_name(segment.log_path))
             for path in segment.paths:
                 self._disk.remove(path)
-        # Durable before new records are appended, so that a crash does not restore the segments.
+        # Sync the directory before new records are appended, so that a crash cannot bring these segments back.
         self._disk.sync_directory(self._identity.directory)
         self.has_changed = True
         if is_kept:

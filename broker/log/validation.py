@@ -44,7 +44,7 @@ from millstream.protocol.records import (
     verify_crc,
 )
 
-# Limit for stored batches and batches of the broker itself.
+# The largest size to which any batch may decompress. Batches from clients usually have lower limits.
 DECOMPRESSED_BYTES_MAX = 1024 * 1024 * 1024
 
 
@@ -72,8 +72,8 @@ Validated = tuple[Buffer, BatchHeader, int]
 class Limits(NamedTuple):
     """Limits of one validation.
 
-    `packed_bytes` limits compressed batches and message sets, `repacked_bytes` limits data that the broker must
-    compress."""
+    `packed_bytes` is the largest compressed batch or legacy message set that is accepted. `repacked_bytes` is the most
+    data that the broker may have to compress itself."""
 
     packed_bytes: int
     unpacked_bytes: int
@@ -94,7 +94,7 @@ _RECORD_BYTES_MIN = 7
 
 
 def limits_of(batch_bytes: int) -> Limits:
-    """Returns the limits for a client's batch or message set of this size, on any thread."""
+    """Returns the limits for validating a client's batch or message set of this size on a worker thread."""
     return Limits(
         LONG_MAX,
         min(max(_UNPACKED_BYTES_ALLOWED, _UNPACKED_FACTOR_MAX * batch_bytes), DECOMPRESSED_BYTES_MAX),

@@ -55,7 +55,9 @@ SINCE: Mapping[type, Mapping[str, int]] = {
 
 
 def omit_newer_fields(records: Sequence[MetadataRecord], format_max: int) -> Sequence[MetadataRecord]:
-    """`records` without the fields that `format_max` does not have. Every kind of record must exist in that format."""
+    """Returns `records` without the fields that were added after format version `format_max`.
+
+    The caller must not pass a kind of record that was added after that version."""
     if format_max >= FORMAT_VERSION or format_of(records) <= format_max:
         return records
     newer = {kind: _newer_fields(kind, format_max) for kind in {type(record) for record in records}}

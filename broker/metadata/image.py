@@ -63,7 +63,7 @@ class BrokerRegistration:
 class PartitionImage(msgspec.Struct, frozen=True):
     """The replicas and the leader of one partition.
 
-    A Struct is made in a fraction of the time that a frozen dataclass takes: one request may create thousands."""
+    This is a msgspec Struct because one request may create thousands, and frozen dataclasses are slower to create."""
 
     partition: int
     replicas: tuple[int, ...]
@@ -71,7 +71,7 @@ class PartitionImage(msgspec.Struct, frozen=True):
     leader: int
     leader_epoch: int = 0
     partition_epoch: int = 0
-    # KIP-455: the running reassignment. Both are subsets of `replicas`.
+    # KIP-455: the running reassignment. The added and the removed replicas are both included in `replicas`.
     adding_replicas: tuple[int, ...] = ()
     removing_replicas: tuple[int, ...] = ()
     # Set if the broker of the last in-sync replica came back with another data directory: the id of its former one. The
@@ -110,7 +110,7 @@ class MetadataImage:
     # Addresses of the nodes of the metadata quorum, by node id.
     members: Mapping[int, tuple[str, int]] = field(default_factory=dict)
     next_producer_id: int = 0
-    # By (number of the mechanism, user).
+    # SCRAM credentials by (Kafka's number for the SCRAM mechanism, user name).
     scram_credentials: Mapping[tuple[int, str], ScramCredential] = field(default_factory=dict)
     # By token id.
     delegation_tokens: Mapping[str, DelegationToken] = field(default_factory=dict)

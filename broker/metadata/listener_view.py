@@ -76,7 +76,7 @@ class LeaderHints(Generic[E]):
     def __init__(
         self, image: MetadataImage, listener: str, make_leader: Callable[..., object], make_endpoint: Callable[..., E]
     ) -> None:
-        """`listener` is the client's.
+        """`listener` is the name of the listener to which the client is connected.
 
         `make_leader` and `make_endpoint` create the response's own LeaderIdAndEpoch and NodeEndpoint."""
         self._image = image

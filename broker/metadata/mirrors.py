@@ -73,7 +73,7 @@ class Mirror(msgspec.Struct, frozen=True):
 
 
 class MirrorPartition(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What the metadata know of one partition besides the state of its topic."""
+    """The mirroring state of one partition, in addition to the state that its whole topic has."""
 
     # The partition's own `MirrorState`, or -1 if it has the state of its topic.
     state: int = -1

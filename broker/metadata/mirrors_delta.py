@@ -21,7 +21,7 @@ class MirrorsDelta:
         self._base = base
         # The mirrors after the records so far.
         self.mirrors: Mapping[str, Mirror] = base.mirrors
-        # The changed mirrored topics. None while they are those of the base image.
+        # All mirrored topics, with the changes of this delta. None until the first change: the base image has them.
         self._topics: dict[bytes, MirrorTopic] | None = None
         self.changed: set[str] = set()
         # The ids of mirrored topics that are new, have another state, or are ordinary topics now.

@@ -101,7 +101,7 @@ class BrokerChangeRecord(_Record, frozen=True, tag="broker_change"):
     in_controlled_shutdown: bool | None = None
     # If true, clears the broker's flag `BrokerRegistration.awaits_leaders`.
     leaders_are_known: bool = False
-    # The machine of a broker that registered before metadata.version allowed this field.
+    # Sets the machine that the broker runs on, if it registered before metadata.version allowed that field.
     machine: str | None = None
 
 
@@ -174,7 +174,7 @@ class ConfigRecord(_Record, frozen=True, tag="config"):
 
 
 class ProducerIdsRecord(_Record, frozen=True, tag="producer_ids"):
-    """All producer ids below `next_producer_id` are allocated. The last block belongs to this broker."""
+    """All producer ids below `next_producer_id` are allocated. The latest block of ids went to `broker_id`."""
 
     broker_id: int
     broker_epoch: int
@@ -354,7 +354,7 @@ _records_decoder = msgspec.msgpack.Decoder(list[MetadataRecord])
 
 
 def encode_entry(records: Sequence[MetadataRecord], format_version: int) -> bytes:
-    """The payload of one log entry. `formats.encode_records` chooses the format."""
+    """Returns the payload of one log entry. To have `format_version` chosen, call `formats.encode_records`."""
     return _encoder.encode((format_version, records))
 
 

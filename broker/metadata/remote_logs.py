@@ -55,8 +55,8 @@ class RemoteSegment(msgspec.Struct, frozen=True, array_like=True):
     end_offset: int
     size_bytes: int  # of the segment file
     max_timestamp: int  # -1 if no record has one
-    copied_ms: int  # when the upload began. The age of a segment without timestamps
-    epochs: tuple[tuple[int, int], ...]  # the leader epochs of its records, each with its first offset here
+    copied_ms: int  # when the upload began. Used as the segment's age if no record has a timestamp
+    epochs: tuple[tuple[int, int], ...]  # the leader epochs of its records, as (epoch, first offset in this segment)
 
     @property
     def age_timestamp(self) -> int:
