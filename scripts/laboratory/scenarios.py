@@ -31,7 +31,9 @@ COMPARISONS = (("durable", "kafka"), ("os", "kafka"), ("durable", "kafka-durable
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """`metric` is the main one of the figures that `load` returns."""
+    """`metric` is the main one of the figures that `load` returns.
+
+    `writes_much`: a turn writes hundreds of megabytes, so the free memory is prepared for it (free_memory.py)."""
 
     name: str
     title: str
@@ -41,6 +43,7 @@ class Scenario:
     nodes: int = 1
     warms_up: bool = True
     needs_java: bool = False
+    writes_much: bool = False
 
 
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
@@ -56,23 +59,29 @@ SCENARIOS = (
         partial(loads.produce, concurrency=128, message_size=256), sides=_ALL[:4],
     ),
     Scenario("event", "one event per request, 128 connections", partial(_events, concurrency=128), sides=_ALL),
-    Scenario("batches", "8 partitions × 40 events per request", partial(_eight, records_per_request=40), sides=_ALL),
+    Scenario(
+        "batches", "8 partitions × 40 events per request",
+        partial(_eight, records_per_request=40), sides=_ALL, writes_much=True,
+    ),
     Scenario(
         "lz4", "8 partitions × 50 events per request, lz4",
-        partial(_eight, records_per_request=50, compression="lz4"), sides=_ALL,
+        partial(_eight, records_per_request=50, compression="lz4"), sides=_ALL, writes_much=True,
     ),
     Scenario(
         "zstd", "1,000 events per request, zstd",
-        partial(_events, concurrency=32, records_per_request=1000, compression="zstd"), sides=_ALL,
+        partial(_events, concurrency=32, records_per_request=1000, compression="zstd"), sides=_ALL, writes_much=True,
     ),
-    Scenario("java", "`kafka-producer-perf-test` with a payload file", loads.produce_with_java, needs_java=True),
+    Scenario(
+        "java", "`kafka-producer-perf-test` with a payload file",
+        loads.produce_with_java, needs_java=True, writes_much=True,
+    ),
     Scenario("read", "four consumers that each read all events", loads.read),
     Scenario(
         "latency", "p99 from producer to consumer at 2,000 events/s",
         partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8, rate_limit=2000.0),
         "p99_us", _ALL[:3],
     ),
-    Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s"),
-    Scenario("cluster", "three nodes, 1 KB events, acks=all, with consumers", loads.replicate, nodes=3),
+    Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s", writes_much=True),
+    Scenario("cluster", "three nodes, 1 KB events, acks=all, with consumers", loads.replicate, nodes=3, writes_much=True),
     Scenario("failover", "pause of writers after `kill -9` of the leader", fail_over, "gap_s", nodes=3, warms_up=False),
 )  # fmt: skip

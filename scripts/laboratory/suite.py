@@ -17,6 +17,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from laboratory.cluster_servers import ClusterServers, MakeNode
+from laboratory.free_memory import warm_free_memory
 from laboratory.noise import NoiseMeter
 from laboratory.peer import Kafka
 from laboratory.results import Rounds, describe_turn
@@ -108,6 +109,8 @@ class Suite:
 
 def _take_turn(scenario: Scenario, turn: Turn, servers: Collection[UnderTest]) -> Figures:
     os.sync()
+    if scenario.writes_much:
+        warm_free_memory()
     noise = NoiseMeter(lambda: sum(server.cpu_s() for server in servers))
     began, compiled_s = time.monotonic(), turn.server.compiler_cpu_s()
     figures = scenario.load(turn)
