@@ -10,26 +10,26 @@ from millstream.broker.controller.brokers import BrokerManager
 from millstream.broker.controller.client_quotas import ENTITY_TYPES, QuotaChange, QuotaFilter, entity_parts
 from millstream.broker.controller.configs import ConfigChange
 from millstream.broker.controller.controller import Controller
-from millstream.broker.controller.delegation_tokens import DelegationTokenManager
-from millstream.broker.controller.features import FeatureManager, FeatureUpdate, UpgradeType, newest_levels
-from millstream.broker.controller.internal_topics import internal_topic
-from millstream.broker.controller.reassignment import Reassignment
-from millstream.broker.controller.remote import ForwardingController, RemoteController
-from millstream.broker.controller.topic_changes import (
-    NewPartitions,
-    TopicDeletions,
-    check_added_partitions,
-    decide_create_partitions,
-    partitions_added,
-)
-from millstream.broker.controller.topic_results import TopicResult, check_topic_count, refuse_all
-from millstream.broker.controller.topics import (
+from millstream.broker.controller.controller_client import ForwardingController, RemoteController
+from millstream.broker.controller.create_topics import (
     NewTopic,
     TopicDefaults,
     check_total_partitions,
     decide_create_topics,
     requested_partitions,
 )
+from millstream.broker.controller.delegation_tokens import DelegationTokenManager
+from millstream.broker.controller.delete_topics import (
+    NewPartitions,
+    TopicDeletions,
+    check_added_partitions,
+    decide_create_partitions,
+    partitions_added,
+)
+from millstream.broker.controller.features import FeatureManager, FeatureUpdate, UpgradeType, newest_levels
+from millstream.broker.controller.internal_topics import internal_topic
+from millstream.broker.controller.reassignment import Reassignment
+from millstream.broker.controller.topic_results import TopicResult, check_topic_count, refuse_all
 from millstream.broker.controller.voters import VoterManager
 
 __all__ = [

@@ -18,14 +18,15 @@ from millstream.broker.config import BrokerConfig, validate_topic_configs
 from millstream.broker.controller.acls import decide_create_acls, decide_delete_acls
 from millstream.broker.controller.client_quotas import QuotaChange, decide_quota_changes
 from millstream.broker.controller.configs import ConfigChange, decide_config_changes
-from millstream.broker.controller.internal_topics import internal_topic
-from millstream.broker.controller.lost_replicas import complete_records
-from millstream.broker.controller.placement import default_replication_factor
-from millstream.broker.controller.producer_ids import ProducerIdDispenser, decide_producer_ids
-from millstream.broker.controller.proposals import Proposals
-from millstream.broker.controller.remote import RemoteController
-from millstream.broker.controller.scram_credentials import UserResult, changes_by_user, decide_scram_changes
-from millstream.broker.controller.topic_changes import (
+from millstream.broker.controller.controller_client import RemoteController
+from millstream.broker.controller.create_topics import (
+    NewTopic,
+    TopicDefaults,
+    check_total_partitions,
+    decide_create_topics,
+    requested_partitions,
+)
+from millstream.broker.controller.delete_topics import (
     NewPartitions,
     TopicDeletions,
     check_added_partitions,
@@ -33,14 +34,13 @@ from millstream.broker.controller.topic_changes import (
     decide_create_partitions,
     partitions_added,
 )
+from millstream.broker.controller.internal_topics import internal_topic
+from millstream.broker.controller.lost_replicas import complete_records
+from millstream.broker.controller.placement import default_replication_factor
+from millstream.broker.controller.producer_ids import ProducerIdDispenser, decide_producer_ids
+from millstream.broker.controller.proposals import Proposals
+from millstream.broker.controller.scram_credentials import UserResult, changes_by_user, decide_scram_changes
 from millstream.broker.controller.topic_results import TopicResult, check_topic_count, unique_topics
-from millstream.broker.controller.topics import (
-    NewTopic,
-    TopicDefaults,
-    check_total_partitions,
-    decide_create_topics,
-    requested_partitions,
-)
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.metadata import (

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.controller.create_topics import NewTopic
 from millstream.broker.controller.placement import default_replication_factor
-from millstream.broker.controller.topics import NewTopic
 from millstream.broker.metadata import (
     CONSUMER_OFFSETS,
     SCHEMAS,

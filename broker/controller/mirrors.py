@@ -15,10 +15,10 @@ from itertools import chain
 import msgspec
 
 from millstream.broker.config import BrokerConfig, validate_topic_configs
+from millstream.broker.controller.create_topics import NewTopic, TopicDefaults, decide_create_topics
 from millstream.broker.controller.features import require_level
 from millstream.broker.controller.placement import default_replication_factor
 from millstream.broker.controller.proposals import Proposals
-from millstream.broker.controller.topics import NewTopic, TopicDefaults, decide_create_topics
 from millstream.broker.event_loop.background import shared
 from millstream.broker.metadata import (
     MIRRORS_MIN_LEVEL,

@@ -20,12 +20,12 @@ from millstream.broker.config.group_configs import GroupConfigs
 from millstream.broker.coordination import CoordinatorPartition, TransactionalProducer
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.groups.administration import GroupAdministration
-from millstream.broker.groups.classic.heartbeat import ClassicGroups
+from millstream.broker.groups.classic.requests import ClassicGroups
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.groups.consumer.heartbeat import ConsumerGroups
 from millstream.broker.groups.group import Group, Topics
+from millstream.broker.groups.offset_requests import GroupOffsets
 from millstream.broker.groups.offset_store import Partitions
-from millstream.broker.groups.offsets import GroupOffsets
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.platform.clock import ExpiryClock

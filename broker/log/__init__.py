@@ -6,8 +6,7 @@ defines what the logs write to the node's journal.
 
 from millstream.broker.log import journal_entries
 from millstream.broker.log.appending import NOT_PLAIN, AppendResult
-from millstream.broker.log.checkpointing import Checkpoint
-from millstream.broker.log.checkpoints import (
+from millstream.broker.log.checkpoint_files import (
     BOOT_ID,
     CREATION_ID_END,
     CREATION_IDS,
@@ -18,7 +17,8 @@ from millstream.broker.log.checkpoints import (
     write_by_topic_id,
     write_checkpoint,
 )
-from millstream.broker.log.checkpoints import FORMAT_VERSION as CHECKPOINT_VERSION
+from millstream.broker.log.checkpoint_files import FORMAT_VERSION as CHECKPOINT_VERSION
+from millstream.broker.log.checkpointing import Checkpoint
 from millstream.broker.log.compaction import Cleanable
 from millstream.broker.log.compaction_swap import swapping_all
 from millstream.broker.log.disk import Disk

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.log.checkpoints import CheckpointFiles
+from millstream.broker.log.checkpoint_files import CheckpointFiles
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.log_checkpoint import LogCheckpoint, prepare_checkpoint
 from millstream.broker.log.partition_directory import DelayedDeletions, PartitionDirectories

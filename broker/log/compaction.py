@@ -22,7 +22,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
-from millstream.broker.log.batch_cleaning import BYTES_PER_ENTRY, CleanedTransactions, CleaningRules, clean_batch
+from millstream.broker.log.compaction_rules import BYTES_PER_ENTRY, CleanedTransactions, CleaningRules, clean_batch
 from millstream.broker.log.compaction_swap import (
     CLEANED_SUFFIX,
     begin_swap,

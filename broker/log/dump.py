@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from struct import Struct
 from typing import Any
 
-from millstream.broker.log.checkpoints import decode_checkpoint
+from millstream.broker.log.checkpoint_files import decode_checkpoint
 from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, TRANSACTION_ENTRY, AbortedTransaction
 from millstream.broker.log.journal_entries import KINDS, decode
 from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE

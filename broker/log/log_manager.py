@@ -5,7 +5,7 @@
     <data>/log-start-offset-checkpoint          start offset of each log, if it is not the start of its first segment
     <data>/empty-producer-state-checkpoint      offset up to which a log is known to have no producer state
     <data>/cleaner-offset-checkpoint            offset up to which a log is compacted
-    <data>/closed-size-checkpoint               segment bytes of each log at a clean shutdown, see checkpoints.py
+    <data>/closed-size-checkpoint               segment bytes of each log at a clean shutdown, see checkpoint_files.py
     <data>/<topic>-<partition>/                 files of a partition, and partition.metadata
 
 A partition that cannot be opened does not affect the others. It is listed in `offline` with the reason.
@@ -20,8 +20,8 @@ import logging
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps, finish
+from millstream.broker.log.checkpoint_files import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles, ClosedSizes
 from millstream.broker.log.checkpointing import Checkpoint, Checkpoints
-from millstream.broker.log.checkpoints import BOOT_ID, MAY_LACK_RECORDS, CheckpointFiles, ClosedSizes
 from millstream.broker.log.disk import OPEN_FILES_DEFAULT, Disk
 from millstream.broker.log.idle_producers import PRODUCERS_MAX, ProducerLimit
 from millstream.broker.log.journal_entries import TRUNCATE, encode_truncate

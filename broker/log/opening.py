@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable
 
-from millstream.broker.log.checkpoints import CheckpointFiles, ClosedSizes
+from millstream.broker.log.checkpoint_files import CheckpointFiles, ClosedSizes
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.journal_entries import APPEND, KINDS, REMOVED, RESTARTED, SYNCED, decode
 from millstream.broker.log.log_config import LogConfig

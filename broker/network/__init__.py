@@ -8,7 +8,7 @@ from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.listener import Listener, ListenerLimits, OpenConnections
-from millstream.broker.network.login_rules import LoginRules, NodeUsers
+from millstream.broker.network.login_settings import LoginRules, NodeUsers
 from millstream.broker.network.peer import Address, PeerConnection, PeerConnector
 from millstream.broker.network.peer_link import PeerUnreachable, PeerVersions
 from millstream.broker.network.pending_response import Encoder, PendingResponse

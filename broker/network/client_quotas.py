@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from millstream.broker.network.login_rules import NodeUsers
+from millstream.broker.network.login_settings import NodeUsers
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Session
 from millstream.broker.security import (

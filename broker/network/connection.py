@@ -26,8 +26,8 @@ from typing import Any, Protocol, cast
 
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.flow_control import RequestBytes
-from millstream.broker.network.frames import FRAME_BYTES_MIN, PartialFrame, describe_invalid_size
 from millstream.broker.network.limited_warnings import LimitedWarnings
+from millstream.broker.network.partial_frames import FRAME_BYTES_MIN, PartialFrame, describe_invalid_size
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
 from millstream.broker.platform.clock import Clock

@@ -14,7 +14,7 @@ from millstream.broker.network.binding import bind
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.login import Login, Logins
-from millstream.broker.network.login_rules import LoginRules
+from millstream.broker.network.login_settings import LoginRules
 from millstream.broker.network.tls import TlsAcceptor, TlsRules
 from millstream.broker.security import RateMeter
 

@@ -27,9 +27,9 @@ from typing import cast
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
-from millstream.broker.network.frames import FRAME_BYTES_MIN, describe_tls_hello
 from millstream.broker.network.limited_warnings import LimitedWarnings
-from millstream.broker.network.login_rules import LoginRules, identify
+from millstream.broker.network.login_settings import LoginRules, identify
+from millstream.broker.network.partial_frames import FRAME_BYTES_MIN, describe_tls_hello
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.reauthentication import Reauthentication
 from millstream.broker.network.served_apis import error_response

@@ -19,7 +19,7 @@ from functools import partial
 from typing import Any, cast
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices
-from millstream.broker.network.login_rules import login_step
+from millstream.broker.network.login_settings import login_step
 from millstream.broker.security import ClientExchange, next_login_request
 from millstream.protocol import Request, Response, decoder, encoder, sliced_decoder
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey

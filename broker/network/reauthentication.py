@@ -11,7 +11,7 @@ import struct
 
 from millstream.broker.network.connection import Connection
 from millstream.broker.network.dispatch import Dispatcher
-from millstream.broker.network.login_rules import LoginRules, identify, login_step
+from millstream.broker.network.login_settings import LoginRules, identify, login_step
 from millstream.broker.security import LoginFailed, ServerExchange
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode

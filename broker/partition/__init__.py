@@ -1,26 +1,26 @@
 """The partitions of this node. `Partition` is one of them; `PartitionTable` creates them from the metadata image."""
 
 from millstream.broker.log.log_config import LogConfigs
-from millstream.broker.partition.checkpoint import (
+from millstream.broker.partition.follower import FollowerRole, TruncationSteps
+from millstream.broker.partition.high_watermark_file import (
     HIGH_WATERMARKS,
     HighWatermarkCheckpoint,
     high_watermarks_of,
     incomplete_partitions,
 )
-from millstream.broker.partition.follower import FollowerRole, TruncationSteps
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.mirrored_records import MirroredRecords, UnsyncedRange
 from millstream.broker.partition.partition import Partition
-from millstream.broker.partition.reading import (
-    IsolationLevel,
-)
 from millstream.broker.partition.remote_records import RemoteBatches, RemoteRecords, TieredStorage
 from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
 from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
 from millstream.broker.partition.truncation_queue import TruncationQueue, truncate_now
+from millstream.broker.partition.waiting_readers import (
+    IsolationLevel,
+)
 
 __all__ = [
     "HIGH_WATERMARKS",

@@ -14,7 +14,7 @@ from typing import NamedTuple, Protocol
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.log import SegmentSync
 from millstream.broker.partition.partition import Partition
-from millstream.broker.partition.writing import SEGMENT_ONLY_BYTES_MIN, WriterHost
+from millstream.broker.partition.record_writer import SEGMENT_ONLY_BYTES_MIN, WriterHost
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.wal import StorageError
 

@@ -31,8 +31,8 @@ from millstream.broker.partition.follower import ANY_EPOCH, FollowerRole, Trunca
 from millstream.broker.partition.isr import FollowerSession
 from millstream.broker.partition.leader import LeaderHost, LeaderRole, Proposal
 from millstream.broker.partition.offset_waiters import NO_DEADLINE, Waiter
-from millstream.broker.partition.reading import IsolationLevel, PartitionRead, WaitingReaders
-from millstream.broker.partition.writing import RecordWriter, WriterHost
+from millstream.broker.partition.record_writer import RecordWriter, WriterHost
+from millstream.broker.partition.waiting_readers import IsolationLevel, PartitionRead, WaitingReaders
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL

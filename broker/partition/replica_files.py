@@ -24,7 +24,7 @@ from millstream.broker.metadata import (
     TopicImage,
     must_report_loss,
 )
-from millstream.broker.partition.checkpoint import incomplete_partitions
+from millstream.broker.partition.high_watermark_file import incomplete_partitions
 
 logger = logging.getLogger(__name__)
 

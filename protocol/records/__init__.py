@@ -52,7 +52,6 @@ from millstream.protocol.records.batch import (
     verify_crc,
 )
 from millstream.protocol.records.build import build_batch, filter_batch
-from millstream.protocol.records.check import CheckedRecords, check_records, null_key_indexes, record_sizes
 from millstream.protocol.records.compression import Compression, compress, decompress
 from millstream.protocol.records.control import (
     ControlType,
@@ -73,6 +72,7 @@ from millstream.protocol.records.plain_batch import (
     read_plain_batch,
 )
 from millstream.protocol.records.record import Header, Outline, Record
+from millstream.protocol.records.record_structure import CheckedRecords, check_records, null_key_indexes, record_sizes
 
 __all__ = [
     "CHECKED_FROM",

@@ -1,8 +1,8 @@
 """Fast validation of the most common batches: of moderate size, in magic 2, with no attributes but a codec.
 
 Clients that do not linger send batches of one record. For these, the general validation takes longer than the checksum.
-`read_plain_batch` accepts only batches that `check.py` accepts. It does not accept all of them: the caller then uses
-`check.py`, which also reports what is wrong.
+`read_plain_batch` accepts only batches that `record_structure.py` accepts. It does not accept all of them: the caller then uses
+`record_structure.py`, which also reports what is wrong.
 
 This module is compiled if possible, with the types in plain_batch.pxd.
 """
@@ -29,7 +29,7 @@ COPIED_BYTES_MAX = 8192
 
 _CODECS = tuple(Compression)  # by the attributes of a plain batch
 # Limits on the work of `read_plain_batch`. Batches that exceed them, or that do not fit the reused decompression
-# buffer, are validated by `check.py` instead.
+# buffer, are validated by `record_structure.py` instead.
 _RECORDS_MAX = 2048
 _HEADERS_MAX = 16
 
@@ -41,7 +41,7 @@ PlainBatch = tuple[bytes | memoryview, int, int, int, int, int, int]
 def read_plain_batch(data: bytes, start: int, end: int) -> PlainBatch | None:
     """Validate the batch from `start` to `end`, including its checksum and records.
 
-    Returns None if the batch is invalid or too unusual for this fast path. The caller then uses `check.py`.
+    Returns None if the batch is invalid or too unusual for this fast path. The caller then uses `record_structure.py`.
     The batch must have PLAIN_BATCH_BYTES_MIN to PLAIN_BATCH_BYTES_MAX bytes.
     """
     # Hot path: once per batch of almost every produce request.

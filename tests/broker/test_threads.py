@@ -32,7 +32,7 @@ from millstream.broker.extensions.mirrors.source_reader import (
     SourceReader,
 )
 from millstream.broker.log import LogConfig, OpenSegment, closed_segments
-from millstream.broker.log.checkpoints import CheckpointFiles
+from millstream.broker.log.checkpoint_files import CheckpointFiles
 from millstream.broker.log.disk import Disk, LogDisk, LogFilesystem
 from millstream.broker.log.partition_directory import DelayedDeletions, LogIdentity, NewFiles
 from millstream.broker.log.producer_snapshots import LargeSnapshot

@@ -18,7 +18,7 @@ from millstream.broker.fetching import replica_sessions
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.log import PartitionLog, producer_state
-from millstream.broker.log.batch_cleaning import CleanedTransactions
+from millstream.broker.log.compaction_rules import CleanedTransactions
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import CatchUpSource
 from millstream.broker.log.producer_entry import NO_OFFSET, ProducedBatch, ProducerEntry

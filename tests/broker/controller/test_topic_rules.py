@@ -21,7 +21,7 @@ from millstream.broker.controller import (
     decide_create_partitions,
     decide_create_topics,
 )
-from millstream.broker.controller.topic_changes import COUNTED_PER_STEP, count_items
+from millstream.broker.controller.delete_topics import COUNTED_PER_STEP, count_items
 from millstream.broker.controller.topic_results import unique_topics
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta, MetadataImage, MetadataRecord

@@ -12,7 +12,7 @@ from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
-from millstream.broker.log.batch_cleaning import BYTES_PER_ENTRY
+from millstream.broker.log.compaction_rules import BYTES_PER_ENTRY
 from millstream.broker.log.log_cleaner import RETRY_MS
 from millstream.protocol.records import ControlType, end_transaction_marker, iterate_batches
 

@@ -13,7 +13,7 @@ from support.network.served import NewLoop, Served, serve
 
 from millstream.broker.network import Api
 from millstream.broker.network.flow_control import RequestBytes
-from millstream.broker.network.frames import BUFFER_GROWTH_MAX, LARGE_FRAME_BYTES_MIN
+from millstream.broker.network.partial_frames import BUFFER_GROWTH_MAX, LARGE_FRAME_BYTES_MIN
 from millstream.broker.request import RequestContext
 from millstream.protocol import encode
 from millstream.protocol.api_keys import ApiKey

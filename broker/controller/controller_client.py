@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from millstream.broker.cluster import ControllerChannel, Forwarder
+from millstream.broker.controller.create_topics import NewTopic
 from millstream.broker.controller.topic_results import TopicResult
-from millstream.broker.controller.topics import NewTopic
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.request import RequestContext, Session, internal_session
 from millstream.protocol.api_keys import ApiKey
