@@ -11,6 +11,12 @@ from millstream.broker.controller.client_quotas import ENTITY_TYPES, QuotaChange
 from millstream.broker.controller.configs import ConfigChange
 from millstream.broker.controller.controller import Controller
 from millstream.broker.controller.controller_client import ForwardingController, RemoteController
+from millstream.broker.controller.create_partitions import (
+    NewPartitions,
+    check_added_partitions,
+    decide_create_partitions,
+    partitions_added,
+)
 from millstream.broker.controller.create_topics import (
     NewTopic,
     TopicDefaults,
@@ -19,13 +25,7 @@ from millstream.broker.controller.create_topics import (
     requested_partitions,
 )
 from millstream.broker.controller.delegation_tokens import DelegationTokenManager
-from millstream.broker.controller.delete_topics import (
-    NewPartitions,
-    TopicDeletions,
-    check_added_partitions,
-    decide_create_partitions,
-    partitions_added,
-)
+from millstream.broker.controller.delete_topics import TopicDeletions
 from millstream.broker.controller.features import FeatureManager, FeatureUpdate, UpgradeType, newest_levels
 from millstream.broker.controller.internal_topics import internal_topic
 from millstream.broker.controller.reassignment import Reassignment

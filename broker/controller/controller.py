@@ -19,6 +19,12 @@ from millstream.broker.controller.acls import decide_create_acls, decide_delete_
 from millstream.broker.controller.client_quotas import QuotaChange, decide_quota_changes
 from millstream.broker.controller.configs import ConfigChange, decide_config_changes
 from millstream.broker.controller.controller_client import RemoteController
+from millstream.broker.controller.create_partitions import (
+    NewPartitions,
+    check_added_partitions,
+    decide_create_partitions,
+    partitions_added,
+)
 from millstream.broker.controller.create_topics import (
     NewTopic,
     TopicDefaults,
@@ -26,14 +32,7 @@ from millstream.broker.controller.create_topics import (
     decide_create_topics,
     requested_partitions,
 )
-from millstream.broker.controller.delete_topics import (
-    NewPartitions,
-    TopicDeletions,
-    check_added_partitions,
-    count_items,
-    decide_create_partitions,
-    partitions_added,
-)
+from millstream.broker.controller.delete_topics import TopicDeletions, count_items
 from millstream.broker.controller.internal_topics import internal_topic
 from millstream.broker.controller.lost_replicas import complete_records
 from millstream.broker.controller.placement import default_replication_factor

@@ -1,13 +1,9 @@
 """Fetching: fetch sessions, collecting records, and waiting for them."""
 
-from millstream.broker.fetching.collector import (
-    RECORD_BATCH_MIN_VERSION,
-    Collector,
-    FetchLimits,
-    FetchWait,
-    replica_selector,
-)
+from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector, FetchLimits
+from millstream.broker.fetching.delayed_fetch import FetchWait
 from millstream.broker.fetching.remote_fetch import RemoteFetch
+from millstream.broker.fetching.replica_selection import replica_selector
 from millstream.broker.fetching.replica_sessions import Follower, ReplicaSessions
 from millstream.broker.fetching.sessions import NO_SESSION, FetchSession, FetchSessions, FetchTarget
 

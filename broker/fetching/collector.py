@@ -1,27 +1,21 @@
-"""Collects the records of a fetch request, or waits until there are enough.
-
-A waiting fetch continues when the high watermark moves, when a partition changes, or at its deadline. Nothing polls.
-"""
+"""Collects the records of a fetch request, within its size limits. If they are too few, delayed_fetch.py waits."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import cast
 
-from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import in_worker
-from millstream.broker.event_loop.slices import Slices, Steps, finish
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.remote_fetch import RemoteRead
 from millstream.broker.fetching.sessions import FetchTarget
 from millstream.broker.log import NEVER_STORED
-from millstream.broker.metadata import BrokerRegistration
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.partition.truncation import diverging_epoch
-from millstream.broker.request import Deferred
 from millstream.protocol.encoding import DETACHED_BYTES_MIN
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
@@ -53,8 +47,6 @@ AT_LEAST_ONE_BATCH_MIN_VERSION = 3
 
 # KIP-392: from this version on, a consumer may read from a follower and may be redirected to one.
 FOLLOWER_READS_MIN_VERSION = 11
-# After a partition's leader changes, a waiting fetch waits this long for more changes, to report them together.
-LEADERS_GATHERED_S = 0.005
 
 FindPartition = Callable[[FetchTarget], Partition]
 # (partition, fetch offset) -> the node id of a replica to read from instead, or -1.
@@ -235,123 +227,3 @@ def _set_offsets(data: PartitionData, partition: Partition) -> None:
 def _ends_wait(data: PartitionData) -> bool:
     """Whether `data` must be sent at once: it has an error, a divergence or a redirection to another replica."""
     return data.error_code != ErrorCode.NONE or data.diverging_epoch.epoch != -1 or data.preferred_read_replica >= 0
-
-
-class FetchWait(Deferred):
-    """A fetch that found less than `min_bytes`.
-
-    It reads again when enough is committed, when a partition changes its role, or after `max_wait_ms`.
-    """
-
-    __slots__ = ("_answer", "_baselines", "_collected_bytes", "_loop", "_min_bytes", "_reading", "_slices", "_timer")
-
-    def __init__(
-        self,
-        partitions: dict[Partition, int],
-        *,
-        available_bytes: int,
-        min_bytes: int,
-        max_wait_ms: int,
-        answer: Callable[[], Steps[object]],
-        loop: asyncio.AbstractEventLoop,
-        slices: Slices | None = None,
-    ) -> None:
-        """Start to wait for more records.
-
-        `partitions` maps each partition to its `committed_bytes` when the fetch first read it. `answer` reads the
-        partitions again and builds the response. With `slices`, it pauses now and then so that other requests are
-        served."""
-        super().__init__()
-        self._answer = answer
-        self._slices = slices
-        self._reading: asyncio.Future[object] | None = None
-        self._min_bytes = min_bytes
-        self._collected_bytes = available_bytes
-        self._baselines = partitions
-        for partition in partitions:
-            partition.readers.subscribe(self._on_progress)
-        self._loop = loop
-        self._timer = loop.call_later(max_wait_ms / 1000, self._end)
-        if slices is not None:
-            # Check all partitions once: records may have been committed during the first read, which paused between
-            # slices.
-            for partition in partitions:
-                if self._baselines:
-                    self._on_progress(partition)
-
-    def _on_progress(self, partition: Partition) -> None:
-        committed_bytes = partition.committed_bytes
-        self._collected_bytes += committed_bytes - self._baselines[partition]
-        self._baselines[partition] = committed_bytes
-        if self._collected_bytes >= self._min_bytes:
-            self._end()
-        elif not partition.has_role:
-            # A metadata update often moves several partitions. Wait briefly, so that one response reports all new
-            # leaders.
-            self._timer.cancel()
-            self._timer = self._loop.call_later(LEADERS_GATHERED_S, self._end)
-
-    def _end(self) -> None:
-        if not self.resolved:
-            self._stop_waiting()
-            if self._slices is None:
-                self.resolve(finish(self._answer()))
-            elif self._reading is None:
-                self._reading = self._slices.start(self._answer())
-                self._reading.add_done_callback(self._read)
-
-    def _read(self, reading: asyncio.Future[object]) -> None:
-        if not self.resolved:
-            self.resolve(reading.result())
-
-    def node_is_stopping(self) -> None:
-        self._end()
-
-    def abandon(self) -> None:
-        """End the wait because the client disconnected.
-
-        Nothing is read. The request is completed without a response."""
-        if not self.resolved:
-            self._stop_waiting()
-            if self._reading is not None:
-                self._reading.cancel()
-            self.resolve(None)
-
-    def _stop_waiting(self) -> None:
-        self._timer.cancel()
-        for partition in self._baselines:
-            partition.readers.unsubscribe(self._on_progress)
-        self._baselines = {}
-
-
-# Selects the replica that a consumer should read from: an in-sync replica in the consumer's rack (KIP-392).
-#
-# As in Kafka, replicas are selected by rack only if `replica.selector.class` has the value below. Otherwise all
-# consumers read from the leader.
-
-RACK_AWARE_SELECTOR = "org.apache.kafka.common.replica.RackAwareReplicaSelector"
-
-
-def replica_selector(
-    config: BrokerConfig, rack: str, brokers: Mapping[int, BrokerRegistration]
-) -> ChooseReplica | None:
-    """Returns the function that chooses a replica for a consumer in `rack`. None if it should read from the leader."""
-    if not rack or config.replica_selector_class != RACK_AWARE_SELECTOR or config.broker_rack == rack:
-        return None
-
-    def choose(partition: Partition, fetch_offset: int) -> int:
-        role = partition.leading
-        if role is None:
-            return -1
-        closest = [
-            (follower.end_offset, node_id)
-            for node_id, follower in role.followers.items()
-            if node_id in role.isr
-            and (broker := brokers.get(node_id)) is not None
-            and broker.is_active
-            and broker.rack == rack
-            and follower.log_start_offset <= fetch_offset <= follower.end_offset
-        ]
-        return max(closest, default=(-1, -1))[1]
-
-    return choose

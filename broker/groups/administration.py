@@ -15,8 +15,9 @@ from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, SHARE_PRO
 from millstream.broker.groups.consumer.assignment import preferred_assignor
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.consumer.group import describe as describe_consumer_group
-from millstream.broker.groups.offset_store import deletion_records
-from millstream.broker.groups.records import GroupDecision
+from millstream.broker.groups.group import Group
+from millstream.broker.groups.offset_store import OffsetStore
+from millstream.broker.groups.records import GroupDecision, GroupLogRecord, OffsetRecord
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -244,8 +245,22 @@ def _delete(group_ids: Sequence[str], shard: GroupShard, decision: GroupDecision
             continue
         result = DeletableGroupResult(group_id=group_id)
         try:
-            decision.records += deletion_records(group_id, group, shard.offsets)
+            decision.records += _deletion_records(group_id, group, shard.offsets)
         except KafkaError as error:
             result.error_code, result.error_message = error.code, error.message
         results.append(result)
     decision.reply(reply, (results, share_groups))
+
+
+def _deletion_records(group_id: str, group: Group | None, offsets: OffsetStore) -> list[GroupLogRecord]:
+    """Tombstones for a group and all its offsets (DeleteGroups). Raises KafkaError if it has members or is unknown."""
+    if group is None:
+        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no group {group_id!r}")
+    if not group.is_empty:
+        raise KafkaError(ErrorCode.NON_EMPTY_GROUP, f"{group_id} has members")
+    committed = {(topic, index) for topic, partitions in offsets.of_group(group_id).items() for index in partitions}
+    records: list[GroupLogRecord] = [
+        OffsetRecord(group_id, topic, partition, None)
+        for topic, partition in sorted(committed | offsets.unstable_partitions(group_id))
+    ]
+    return records + group.tombstones()

@@ -8,7 +8,8 @@ from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.coordination import Reply, TransactionalProducer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.group import Group
-from millstream.broker.groups.offset_store import CommittedOffset, Partitions, deleted_topic_records
+from millstream.broker.groups.offset_expiry import deleted_topic_records
+from millstream.broker.groups.offset_store import CommittedOffset, Partitions
 from millstream.broker.groups.records import GroupDecision, OffsetRecord
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard

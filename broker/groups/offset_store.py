@@ -7,16 +7,12 @@ that was committed outside of the transaction in the meantime is newer, and stay
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterator, Mapping, Set
+from collections.abc import Container, Iterator, Set
 from dataclasses import dataclass
 
-from millstream.broker.groups.group import Group
-from millstream.broker.groups.records import GroupLogRecord, OffsetRecord
-from millstream.broker.metadata import TopicImage
+from millstream.broker.groups.records import OffsetRecord
 from millstream.protocol import TopicPartition
-from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.group_records import OffsetCommitValue
-from millstream.protocol.primitives import ZERO_UUID
 
 NO_EXPIRY = -1
 
@@ -157,72 +153,3 @@ class OffsetStore:
 
     def __len__(self) -> int:
         return sum(len(partitions) for topics in self._groups.values() for partitions in topics.values())
-
-
-# --- deleting offsets and groups: after their retention time (KIP-211), on request, or with their topic --------------
-
-
-def expired_records(group: Group, offsets: OffsetStore, *, now_ms: int, retention_ms: int) -> list[GroupLogRecord]:
-    """Tombstones for the expired offsets of a group, and for the group itself if it is empty and no offsets remain.
-
-    An offset stays while a transaction is replacing it."""
-    records: list[GroupLogRecord] = []
-    unstable = offsets.unstable_partitions(group.group_id)
-    all_expired = not unstable
-    for topic, partitions in offsets.of_group(group.group_id).items():
-        may_expire = group.may_expire_offsets_of(topic)
-        for partition, committed in partitions.items():
-            is_expired = may_expire and _is_expired(group, committed, now_ms, retention_ms)
-            if is_expired and (topic, partition) not in unstable:
-                records.append(OffsetRecord(group.group_id, topic, partition, None))
-            else:
-                all_expired = False
-    if all_expired and group.is_disposable:
-        records += group.tombstones()
-    return records
-
-
-def _is_expired(group: Group, committed: CommittedOffset, now_ms: int, retention_ms: int) -> bool:
-    if committed.expire_timestamp_ms != NO_EXPIRY:
-        return now_ms >= committed.expire_timestamp_ms
-    # Retention starts when the last member leaves the group. It starts with the commit if the group never had members,
-    # or if an old record does not contain that time.
-    started_ms = committed.commit_timestamp_ms if group.empty_since_ms is None else group.empty_since_ms
-    return now_ms - started_ms >= retention_ms
-
-
-def deletion_records(group_id: str, group: Group | None, offsets: OffsetStore) -> list[GroupLogRecord]:
-    """Tombstones for a group and all its offsets (DeleteGroups). Raises KafkaError if it has members or is unknown."""
-    if group is None:
-        raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, f"no group {group_id!r}")
-    if not group.is_empty:
-        raise KafkaError(ErrorCode.NON_EMPTY_GROUP, f"{group_id} has members")
-    committed = {(topic, index) for topic, partitions in offsets.of_group(group_id).items() for index in partitions}
-    records: list[GroupLogRecord] = [
-        OffsetRecord(group_id, topic, partition, None)
-        for topic, partition in sorted(committed | offsets.unstable_partitions(group_id))
-    ]
-    return records + group.tombstones()
-
-
-def deleted_topic_records(offsets: OffsetStore, topics: Mapping[str, bytes]) -> list[GroupLogRecord]:
-    """Tombstones for the offsets of deleted topics. `topics` maps their names to their ids.
-
-    Offsets with another topic id belong to a new topic with the same name.
-    """
-    records: list[GroupLogRecord] = [
-        OffsetRecord(group_id, topic, partition, None)
-        for group_id, topic, partition, committed in offsets.of_topics(topics.keys())
-        if committed.topic_id in (ZERO_UUID, topics[topic])
-    ]
-    records += [OffsetRecord(*unstable, None) for unstable in offsets.unstable_of(topics)]
-    return records
-
-
-def orphaned_records(offsets: OffsetStore, existing: Mapping[str, TopicImage]) -> list[GroupLogRecord]:
-    """Tombstones for offsets whose topic no longer exists, or was replaced by another topic with the same name."""
-    return [
-        OffsetRecord(group_id, topic, partition, None)
-        for group_id, topic, partition, committed in offsets.of_topics(offsets.topics())
-        if topic not in existing or committed.topic_id not in (ZERO_UUID, existing[topic].topic_id)
-    ]

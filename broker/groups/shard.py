@@ -9,14 +9,15 @@ from typing import Any
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import GroupConfigs
 from millstream.broker.coordination import NO_TRANSACTION, TimerKey, TransactionalProducer
-from millstream.broker.groups.classic import rebalance
+from millstream.broker.groups.classic import rebalance, timers
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState
 from millstream.broker.groups.common.group import AssignedGroup
 from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, SHARE_PROTOCOL, Part, PartRecord
 from millstream.broker.groups.consumer.conversion import downgrade_if_possible
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.group import Topics
-from millstream.broker.groups.offset_store import OffsetStore, expired_records, orphaned_records
+from millstream.broker.groups.offset_expiry import expired_records, orphaned_records
+from millstream.broker.groups.offset_store import OffsetStore
 from millstream.broker.groups.records import (
     GroupDecision,
     GroupLogRecord,
@@ -124,7 +125,7 @@ class GroupShard:
             if not isinstance(group, ClassicGroup):
                 group.start_timers(self.group_config(group.group_id), decision)
                 continue
-            rebalance.start_timers(group, decision)
+            timers.start_timers(group, decision)
             if len(group.members) > self.broker_config().group_max_size and group.can_rebalance:
                 reason = (
                     f"{len(group.members)} members are more than group.max.size={self.broker_config().group_max_size}"
@@ -141,7 +142,7 @@ class GroupShard:
             return
         group = self.groups.get(key[1])
         if isinstance(group, ClassicGroup):
-            rebalance.timer_expired(group, key, decision)
+            timers.timer_expired(group, key, decision)
         elif group is not None:
             group.timer_expired(key, self.group_config(group.group_id), decision)
             downgrade_if_possible(self.groups, group.group_id, self.broker_config(), decision)

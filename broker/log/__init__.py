@@ -19,8 +19,8 @@ from millstream.broker.log.checkpoint_files import (
 )
 from millstream.broker.log.checkpoint_files import FORMAT_VERSION as CHECKPOINT_VERSION
 from millstream.broker.log.checkpointing import Checkpoint
-from millstream.broker.log.compaction import Cleanable
 from millstream.broker.log.compaction_swap import swapping_all
+from millstream.broker.log.compaction_trigger import Cleanable
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted, encode_aborted

@@ -6,13 +6,11 @@ and copies the producer state. `Compaction.run` (worker thread) reads the sealed
 After a crash at any point, either the old or the new segments are complete; see compaction_swap.py. Compacting a
 compacted log changes nothing.
 
-Compaction stops before the first segment that is active, not completely below the high watermark, not yet checkpointed,
-younger than `min.compaction.lag.ms`, or part of a transaction that is open or whose marker is not below the high
-watermark.
+compaction_trigger.py decides when a log is compacted and how far, and compaction_rules.py which records stay.
 
-It also stops before the first batch whose keys may not fit into `log.cleaner.dedupe.buffer.size`. The rest of that
-segment is copied unchanged, and the next compaction continues there. The first dirty batch is always taken, so that
-every compaction makes progress.
+A compaction stops early before the first batch whose keys may not fit into `log.cleaner.dedupe.buffer.size`. The rest
+of that segment is copied unchanged, and the next compaction continues there. The first dirty batch is always taken, so
+that every compaction makes progress.
 """
 
 from __future__ import annotations
@@ -30,8 +28,8 @@ from millstream.broker.log.compaction_swap import (
     finish_swap,
     remove_cleaned,
 )
+from millstream.broker.log.compaction_trigger import Cleanable
 from millstream.broker.log.disk import Buffer, Disk
-from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.segment import (
     RELATIVE_OFFSET_MAX,
     Segment,
@@ -48,66 +46,6 @@ logger = logging.getLogger(__name__)
 
 # Cleaned batches are written in chunks of this size.
 WRITE_BYTES = 1024 * 1024
-
-
-@dataclass(frozen=True, slots=True)
-class Cleanable:
-    """How much of a log could be compacted now. End offsets are exclusive."""
-
-    log: PartitionLog
-    first_dirty_offset: int
-    end_offset: int
-    clean_bytes: int
-    dirty_bytes: int
-    is_overdue: bool  # a record is uncompacted for longer than max.compaction.lag.ms
-    is_unfinished: bool = False  # the last compaction stopped early, because its memory was used up
-
-    @property
-    def dirty_ratio(self) -> float:
-        return self.dirty_bytes / max(1, self.clean_bytes + self.dirty_bytes)
-
-    @property
-    def is_due(self) -> bool:
-        ratio_reached = self.dirty_ratio >= self.log.config.min_cleanable_dirty_ratio
-        return self.dirty_bytes > 0 and (ratio_reached or self.is_overdue or self.is_unfinished)
-
-
-def cleanable(
-    log: PartitionLog, first_dirty_offset: int, now_ms: int, high_watermark: int, synced_end_offset: int
-) -> Cleanable:
-    """Returns how much of `log` could be compacted now.
-
-    `first_dirty_offset` is the end of the last compaction. Segments after `synced_end_offset` cannot be cleaned."""
-    first_dirty_offset = max(first_dirty_offset, log.segments[0].base_offset)
-    limit = min(high_watermark, synced_end_offset, log.active.base_offset)
-    unstable = log.producer_states.first_unstable_offset(high_watermark)
-    if unstable is not None:
-        limit = min(limit, unstable)
-    clean_bytes = dirty_bytes = 0
-    end_offset = log.segments[0].base_offset
-    overdue = False
-    config = log.config
-    for index, segment in enumerate(log.segments[:-1]):
-        segment_end = log.segment_end_offset(index)
-        young = config.min_compaction_lag_ms > 0 and segment.age_timestamp > now_ms - config.min_compaction_lag_ms
-        if segment_end > limit or (young and segment_end > first_dirty_offset):
-            break
-        end_offset = segment_end
-        if segment_end <= first_dirty_offset:
-            clean_bytes += segment.size_bytes
-            continue
-        overdue_ms = now_ms - config.max_compaction_lag_ms
-        if not overdue and overdue_ms > 0:
-            overdue = segment.age_timestamp < overdue_ms or (not dirty_bytes and _begins_before(segment, overdue_ms))
-        dirty_bytes += segment.size_bytes
-    return Cleanable(log, min(first_dirty_offset, end_offset), end_offset, clean_bytes, dirty_bytes, overdue)
-
-
-def _begins_before(segment: Segment, timestamp: int) -> bool:
-    with suppress(StorageError):  # the compaction reads this segment too, and reports the error
-        for _, header in segment.scan():
-            return 0 <= header.max_timestamp < timestamp
-    return False
 
 
 @dataclass(slots=True)

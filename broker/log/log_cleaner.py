@@ -16,8 +16,9 @@ import logging
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 
-from millstream.broker.log.compaction import Cleanable, Compaction, cleanable
+from millstream.broker.log.compaction import Compaction
 from millstream.broker.log.compaction_rules import MEMORY_BYTES_DEFAULT
+from millstream.broker.log.compaction_trigger import Cleanable, cleanable
 from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.opening import FREE_BYTES_MIN

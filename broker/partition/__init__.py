@@ -8,6 +8,7 @@ from millstream.broker.partition.high_watermark_file import (
     high_watermarks_of,
     incomplete_partitions,
 )
+from millstream.broker.partition.isolation import IsolationLevel
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
@@ -18,9 +19,6 @@ from millstream.broker.partition.replica_files import ReplicaFiles
 from millstream.broker.partition.table import PartitionTable
 from millstream.broker.partition.truncation import require_accepted, restart_at, truncate_to_leader
 from millstream.broker.partition.truncation_queue import TruncationQueue, truncate_now
-from millstream.broker.partition.waiting_readers import (
-    IsolationLevel,
-)
 
 __all__ = [
     "HIGH_WATERMARKS",

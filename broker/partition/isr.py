@@ -14,11 +14,8 @@ so its fetch offset is its acknowledgement.
 | high watermark | the lowest log end offset in the maximal isr; it never decreases |
 
 The high watermark also waits for a follower outside the isr that keeps up. Otherwise, under load, it would always be
-ahead of that follower's fetches, and the follower could never join.
-
-While fewer than `min.insync.replicas` are in sync, the high watermark does not move (KIP-966). So every record that was
-acknowledged with acks=all is on at least that many replicas. Replicas on the same machine count as one, because they
-fail together.
+ahead of that follower's fetches, and the follower could never join. The high watermark does not move while too
+few replicas are in sync, see min_isr.py.
 """
 
 from __future__ import annotations
@@ -92,13 +89,6 @@ def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) 
         if follower.end_offset < end_offset:
             end_offset = follower.end_offset
     return end_offset
-
-
-def effective_min_isr(min_insync_replicas: int, machine_count: int) -> int:
-    """Return `min.insync.replicas`, limited to the number of machines that have a replica.
-
-    Kafka limits it to the number of replicas. Here, brokers with the same `broker.machine` count as one."""
-    return min(min_insync_replicas, machine_count)
 
 
 def may_join(follower: FollowerProgress, *, high_watermark: int, epoch_start_offset: int, is_eligible: bool) -> bool:

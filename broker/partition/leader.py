@@ -12,6 +12,7 @@ from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import isr as rules
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH, FollowerProgress, FollowerSession
+from millstream.broker.partition.min_isr import is_under_min_isr
 from millstream.broker.partition.offset_waiters import OffsetWaiters, Waiter
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -162,8 +163,11 @@ class LeaderRole:
         # replica has caught up.
         former = [node_id for node_id in self.replicas if node_id not in self._adding_replicas]
         machine_count = self._host.machine_count
-        minimum = rules.effective_min_isr(self._log.config.min_insync_replicas, machine_count(former))
-        self.under_min_isr = machine_count(self.isr) < minimum
+        self.under_min_isr = is_under_min_isr(
+            self._log.config.min_insync_replicas,
+            in_sync_machines=machine_count(self.isr),
+            assigned_machines=machine_count(former),
+        )
         if self.under_min_isr:
             self.committed.fail(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
 

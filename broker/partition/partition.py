@@ -28,11 +28,13 @@ from millstream.broker.metadata import PartitionImage, is_internal
 from millstream.broker.metadata.mirrors import read_only_reason
 from millstream.broker.partition.delete_records import RecordDeletions, deletion_target
 from millstream.broker.partition.follower import ANY_EPOCH, FollowerRole, TruncationSteps
+from millstream.broker.partition.isolation import IsolationLevel, PartitionRead, readable_end
 from millstream.broker.partition.isr import FollowerSession
 from millstream.broker.partition.leader import LeaderHost, LeaderRole, Proposal
+from millstream.broker.partition.min_isr import not_enough_replicas
 from millstream.broker.partition.offset_waiters import NO_DEADLINE, Waiter
 from millstream.broker.partition.record_writer import RecordWriter, WriterHost
-from millstream.broker.partition.waiting_readers import IsolationLevel, PartitionRead, WaitingReaders
+from millstream.broker.partition.waiting_readers import WaitingReaders
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL
@@ -239,12 +241,8 @@ class Partition:
         if self._failure:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, self._failure)
         if role.under_min_isr and required_acks == ACKS_ALL:
-            count, machine_count = len(role.isr), self._host.machine_count(role.isr)
-            shared = "" if machine_count == count else f" (counted as {machine_count}, because some share a machine)"
-            raise KafkaError(
-                ErrorCode.NOT_ENOUGH_REPLICAS,
-                f"{self} has {count} in-sync replicas{shared}, fewer than min.insync.replicas",
-            )
+            machine_count = self._host.machine_count(role.isr)
+            raise not_enough_replicas(str(self), in_sync_replicas=len(role.isr), in_sync_machines=machine_count)
         return role
 
     def append_as_follower(self, records: bytes | memoryview) -> None:
@@ -494,9 +492,7 @@ class Partition:
 
     def end_offset(self, isolation: IsolationLevel) -> int:
         """The end of the log as a consumer sees it, exclusive."""
-        if isolation is IsolationLevel.READ_COMMITTED:
-            return self.last_stable_offset
-        return self.high_watermark
+        return readable_end(isolation, self.high_watermark, self.last_stable_offset)
 
     def read(
         self,
@@ -516,7 +512,7 @@ class Partition:
             records = log.read(
                 offset,
                 max_bytes=max_bytes,
-                max_offset=last_stable_offset if isolation is IsolationLevel.READ_COMMITTED else high_watermark,
+                max_offset=readable_end(isolation, high_watermark, last_stable_offset),
                 at_least_one_batch=at_least_one_batch,
                 stored_bytes_min=stored_bytes_min,
             )

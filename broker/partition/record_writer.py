@@ -11,7 +11,7 @@ from typing import Protocol
 
 from millstream.broker.durability import Committer, Durability, OnDurable
 from millstream.broker.log import PartitionLog, journal_entries
-from millstream.broker.partition.waiting_readers import CommittedBytes
+from millstream.broker.partition.committed_bytes import CommittedBytes
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)

@@ -7,8 +7,8 @@ from typing import Protocol
 
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.log import AbortedTransaction, EarlierRecords, LeaderEpochs, TimestampOffset
+from millstream.broker.partition.isolation import IsolationLevel
 from millstream.broker.partition.partition import Partition
-from millstream.broker.partition.waiting_readers import IsolationLevel
 
 
 class RemoteBatches(Protocol):

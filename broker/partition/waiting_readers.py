@@ -1,32 +1,12 @@
-"""The result of reading a partition, and the notification of fetches that wait for new records."""
+"""Notifies the fetches of consumers and followers that wait for new records of a partition."""
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
-from enum import IntEnum
 from typing import Generic, Protocol, TypeVar
-
-from millstream.broker.log import ReadResult
 
 # The type `Partition`, which cannot be imported here because its module imports this one.
 P = TypeVar("P")
-
-
-class IsolationLevel(IntEnum):
-    READ_UNCOMMITTED = 0
-    READ_COMMITTED = 1
-
-
-@dataclass(slots=True)
-class PartitionRead:
-    """The result of reading one partition. `records` are whole batches. End offsets are exclusive."""
-
-    records: ReadResult
-    high_watermark: int
-    last_stable_offset: int
-    log_start_offset: int
 
 
 class ReplicaReader(Protocol):
@@ -93,46 +73,3 @@ class WaitingReaders(Generic[P]):
         self.notify_consumers()
         for reader in tuple(self._replicas):
             reader.role_ended()
-
-
-class CommittedBytes:
-    """Counts the committed bytes of a partition. A fetch that waits for `min_bytes` compares two readings of `count`.
-
-    Sizes are kept for each write to the journal, not for each batch. If the high watermark is inside a write, its bytes
-    are counted in proportion to its records.
-    """
-
-    __slots__ = ("_forgotten", "_uncommitted", "count")
-
-    def __init__(self) -> None:
-        self.count = 0
-        self._forgotten = 0
-        # (start offset, end offset, bytes) of each write that is not fully committed.
-        self._uncommitted: deque[tuple[int, int, int]] = deque()
-
-    def written(self, start_offset: int, end_offset: int, size_bytes: int) -> None:
-        self._uncommitted.append((start_offset, end_offset, size_bytes))
-
-    def committed(self, end_offset: int) -> None:
-        uncommitted = self._uncommitted
-        while uncommitted and uncommitted[0][1] <= end_offset:
-            self.count += uncommitted.popleft()[2]
-        if uncommitted and uncommitted[0][0] < end_offset:
-            start, end, size_bytes = uncommitted[0]
-            share = max(1, size_bytes * (end_offset - start) // (end - start))
-            uncommitted[0] = end_offset, end, size_bytes - share
-            self.count += share
-
-    def forget(self) -> None:
-        """Discard the uncommitted writes: they were truncated, or failed."""
-        self._forgotten += self._uncommitted_bytes
-        self._uncommitted.clear()
-
-    @property
-    def written_bytes(self) -> int:
-        """The bytes of all writes. Never decreases."""
-        return self.count + self._forgotten + self._uncommitted_bytes
-
-    @property
-    def _uncommitted_bytes(self) -> int:
-        return sum([size_bytes for _, _, size_bytes in self._uncommitted])

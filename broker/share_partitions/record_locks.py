@@ -33,6 +33,12 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
 from millstream.broker.share_partitions.backoff import backoff_end_ms
+from millstream.broker.share_partitions.delivery_limit import (
+    state_after_release,
+    state_when_given_up,
+    suspect_count,
+    suspect_size,
+)
 from millstream.broker.share_partitions.record_ranges import FINISHED, RecordRange, RecordRanges, Span
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -46,8 +52,6 @@ _STATE_AFTER = {
     RELEASE: RecordState.AVAILABLE,
     REJECT: RecordState.ARCHIVED,
 }
-# Records that were released this often are delivered in small groups, because one of them may crash its consumers.
-SUSPECT_COUNT_MIN = 2
 # The maximum number of offset ranges that one fetch acquires. Records released one by one can each be a range.
 RANGES_MAX = 500
 
@@ -223,7 +227,7 @@ class RecordLocks:
                 break  # Records that may crash their consumer are not mixed with others. A later call acquires them.
             last = min(records.first + missing - 1, batches[-1].last)
             if is_suspect:
-                last = min(last, records.first + _suspect_size(records.delivery_count, batch, config) - 1)
+                last = min(last, records.first + suspect_size(records.delivery_count, batch, config) - 1)
             elif not is_strict:
                 last = max(last, _last_of_batch(batches, last))
             if last < records.last:
@@ -248,7 +252,7 @@ class RecordLocks:
 
         Returns what to store. The change takes effect at once."""
         self._extend(batches, config)
-        changed = self.archive(expired, _given_up(config))
+        changed = self.archive(expired, state_when_given_up(config))
         self._drop_untouched()
         self._move_start()
         return changed
@@ -320,9 +324,9 @@ class RecordLocks:
         for records in selected:
             next_state = _STATE_AFTER[kind]
             if kind == RELEASE:
-                next_state = _after_release(records, config)
+                next_state = state_after_release(records, config)
             elif kind == REJECT:
-                next_state = _given_up(config)
+                next_state = state_when_given_up(config)
             if next_state is RecordState.ARCHIVING:
                 reason = Reason.REJECTED if kind == REJECT else Reason.DELIVERED_TOO_OFTEN
                 change.dead.append(DeadRecords(records.first, records.last, records.delivery_count, reason))
@@ -388,7 +392,7 @@ class RecordLocks:
             return ()
         changed = []
         for records in released:
-            state = _after_release(records, config)
+            state = state_after_release(records, config)
             changed.append(_state_batch(records, state))
             waits = expired_at_ms is not None and state is RecordState.AVAILABLE
             self._ranges.settle(
@@ -504,11 +508,6 @@ class RecordLocks:
         return 0 if free is None else free.last - free.first + 1
 
 
-def suspect_count(config: GroupConfig) -> int:
-    """The delivery count from which records are suspected of crashing consumers, and delivered in small groups."""
-    return max(SUSPECT_COUNT_MIN, (config.share_delivery_count_limit + 1) // 2)
-
-
 def _add_acquired(acquired: list[Acquired], records: RecordRange) -> None:
     """Append `records` to `acquired`. Extends the last range if it is adjacent and has the same delivery count."""
     before = acquired[-1] if acquired else None
@@ -520,16 +519,6 @@ def _add_acquired(acquired: list[Acquired], records: RecordRange) -> None:
 
 def _last(span: Span) -> int:
     return span.last
-
-
-def _after_release(records: RecordRange, config: GroupConfig) -> RecordState:
-    is_last = records.delivery_count >= config.share_delivery_count_limit
-    return _given_up(config) if is_last else RecordState.AVAILABLE
-
-
-def _given_up(config: GroupConfig) -> RecordState:
-    """The next state of records that are not delivered any more, although nobody has accepted them."""
-    return RecordState.ARCHIVING if config.errors_deadletterqueue_topic_name else RecordState.ARCHIVED
 
 
 def dead_records(batches: Iterable[StateBatch], reason: Reason) -> list[DeadRecords]:
@@ -567,10 +556,3 @@ def _batch_of(batches: Sequence[Span], offset: int) -> Span | None:
 def _last_of_batch(batches: Sequence[Span], offset: int) -> int:
     batch = _batch_of(batches, offset)
     return offset if batch is None or batch.first > offset else batch.last
-
-
-def _suspect_size(delivery_count: int, batch: Span, config: GroupConfig) -> int:
-    """How many records to deliver together: half of a batch, then a quarter, and single ones at the last attempt."""
-    if delivery_count >= config.share_delivery_count_limit - 1:
-        return 1
-    return max(1, (batch.last - batch.first + 1) >> (delivery_count - suspect_count(config) + 1))

@@ -20,6 +20,7 @@ from millstream.broker.share_coordinator.state_batches import RecordState, State
 from millstream.broker.share_partitions.backoff import NO_BACKOFF, shortest_deadline_ms
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
 from millstream.broker.share_partitions.dead_letters import DeadLetters, WaitingLetters, found_dead
+from millstream.broker.share_partitions.delivery_limit import suspect_count
 from millstream.broker.share_partitions.expired_locks import ExpiredLocks
 from millstream.broker.share_partitions.holes import Holes
 from millstream.broker.share_partitions.log_reader import LogReader, divided, oldest_timestamp, scan
@@ -34,7 +35,6 @@ from millstream.broker.share_partitions.record_locks import (
     Reason,
     RecordLocks,
     dead_records,
-    suspect_count,
 )
 from millstream.broker.share_partitions.record_ranges import record_count
 from millstream.broker.share_partitions.skipped_time import SkippedTime

@@ -134,12 +134,7 @@ class TransactionCoordinator:
         assert transactional_id is not None, "producers without a transactional id do not need a coordinator"
         if not transactional_id:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "the transactional id is empty")
-        if not 0 < timeout_ms <= self._config.transaction_max_timeout_ms:
-            raise KafkaError(
-                ErrorCode.INVALID_TRANSACTION_TIMEOUT,
-                f"transaction.timeout.ms is {timeout_ms}, and transaction.max.timeout.ms of the broker is "
-                f"{self._config.transaction_max_timeout_ms}",
-            )
+        self._limits.check_timeout(timeout_ms)
         expected = None
         if request.producer_id != NO_PRODUCER_ID or request.producer_epoch != NO_PRODUCER_EPOCH:
             if NO_PRODUCER_ID in (request.producer_id, request.producer_epoch):

@@ -1,7 +1,8 @@
-"""Limits for the transactional ids and open transactions of a broker, so that clients cannot fill its memory.
+"""Limits for the transactional ids and open transactions of a broker, so that no client can block or fill it.
 
 | limit | a client that exceeds it |
 |---|---|
+| `transaction.max.timeout.ms` | cannot start with a longer timeout: INVALID_TRANSACTION_TIMEOUT |
 | `max.transactional.ids` | a new transactional id is refused with POLICY_VIOLATION |
 | `max.open.transaction.partitions` | waits before its next transaction, or aborts the one that grows |
 | `max.transaction.partitions` | aborts its transaction |
@@ -42,6 +43,15 @@ class TransactionLimits:
         self._config = config
         self._counted = counted
         self._warnings = LimitedWarnings(logger, clock)
+
+    def check_timeout(self, timeout_ms: int) -> None:
+        """Raises INVALID_TRANSACTION_TIMEOUT if the producer's `transaction.timeout.ms` is too long, or not above 0."""
+        limit = self._config.transaction_max_timeout_ms
+        if not 0 < timeout_ms <= limit:
+            raise KafkaError(
+                ErrorCode.INVALID_TRANSACTION_TIMEOUT,
+                f"transaction.timeout.ms is {timeout_ms}, and transaction.max.timeout.ms of the broker is {limit}",
+            )
 
     def check_new_id(self, transactional_id: str) -> None:
         """Raises POLICY_VIOLATION if the broker has too many transactional ids."""

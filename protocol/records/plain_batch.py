@@ -1,7 +1,7 @@
 """Fast validation of the most common batches: of moderate size, in magic 2, with no attributes but a codec.
 
 Clients that do not linger send batches of one record. For these, the general validation takes longer than the checksum.
-`read_plain_batch` accepts only batches that `record_structure.py` accepts. It does not accept all of them: the caller then uses
+`read_plain_batch` accepts only batches that `record_structure.py` accepts. For the others, the caller uses
 `record_structure.py`, which also reports what is wrong.
 
 This module is compiled if possible, with the types in plain_batch.pxd.

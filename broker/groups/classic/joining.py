@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
+from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import Reply
 from millstream.broker.groups.classic.group import (
     ClassicGroup,
@@ -35,6 +36,11 @@ from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupRespo
 MEMBER_ID_REQUIRED_MIN_VERSION = 4
 # KIP-814: since this version, the response tells a restarted static leader that the assignment is still valid.
 SKIP_ASSIGNMENT_MIN_VERSION = 9
+# The most protocols (assignment strategies) that one JoinGroup request may offer. Real clients offer a handful.
+PROTOCOLS_MAX = 1000
+# The most bytes of protocol metadata in one JoinGroup request. A larger request is refused: its metadata could not be
+# written to the log, but would take up memory until the member's session expires.
+PROTOCOLS_BYTES_MAX = 2 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +72,18 @@ class Joiner:
 
     def refuse(self, code: ErrorCode, member_id: str, decision: GroupDecision) -> None:
         decision.reply(self.reply, JoinGroupResponse(error_code=code, member_id=member_id))
+
+
+def check_request(request: JoinGroupRequest, settings: BrokerConfig) -> ErrorCode:
+    """Returns why a JoinGroup request is refused whatever the state of its group is, or NONE."""
+    if not request.group_id:
+        return ErrorCode.INVALID_GROUP_ID
+    if not settings.group_min_session_timeout_ms <= request.session_timeout_ms <= settings.group_max_session_timeout_ms:
+        return ErrorCode.INVALID_SESSION_TIMEOUT
+    size_bytes = sum([len(protocol.metadata) for protocol in request.protocols])
+    if len(request.protocols) > PROTOCOLS_MAX or size_bytes > PROTOCOLS_BYTES_MAX:
+        return ErrorCode.INVALID_REQUEST
+    return ErrorCode.NONE
 
 
 def join(group: ClassicGroup, joiner: Joiner, decision: GroupDecision) -> None:

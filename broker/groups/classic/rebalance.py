@@ -107,7 +107,7 @@ def maybe_complete_join(group: ClassicGroup, decision: GroupDecision) -> None:
         complete_join(group, decision)
 
 
-def _join_phase_ended(group: ClassicGroup, decision: GroupDecision) -> None:
+def join_phase_ended(group: ClassicGroup, decision: GroupDecision) -> None:
     if group.state is not GroupState.PREPARING_REBALANCE:
         return
     if group.is_initial_rebalance and group.new_member_added and group.initial_remaining_ms:
@@ -192,27 +192,6 @@ def members_for_leader(group: ClassicGroup) -> list[JoinGroupResponseMember]:
     ]
 
 
-# --- timers ----------------------------------------------------------------------------------------------------
-
-
-def start_timers(group: ClassicGroup, decision: GroupDecision) -> None:
-    """Start the session timers of a group that was just loaded, or converted from a consumer group."""
-    for member in group.members.values():
-        expect_heartbeat(group, member, decision)
-    if group.members and group.leader_id is None:
-        reason = "it was a consumer group, and its partitions have not been assigned since a member left"
-        prepare_rebalance(group, decision, reason)
-
-
-def timer_expired(group: ClassicGroup, key: TimerKey, decision: GroupDecision) -> None:
-    if key[0] == "heartbeat":
-        _session_expired(group, key[2], decision)
-    elif key[0] == "join":
-        _join_phase_ended(group, decision)
-    elif key[0] == "sync":
-        _sync_phase_ended(group, decision)
-
-
 # --- removing members ------------------------------------------------------------------------------------------
 
 
@@ -228,30 +207,7 @@ def remove_member(group: ClassicGroup, member_id: str, decision: GroupDecision, 
     decision.cancel(heartbeat_timer(group, member_id))
 
 
-def _session_expired(group: ClassicGroup, member_id: str, decision: GroupDecision) -> None:
-    """Remove the member or pending member, unless it is waiting for a response."""
-    if member_id in group.pending_members:
-        logger.info("group %s: %s got a member id, but did not join in time", group.group_id, member_id)
-        group.remove(member_id)
-        if group.state is GroupState.PREPARING_REBALANCE and group.has_all_members_joined:
-            complete_join(group, decision)
-        return
-    member = group.members.get(member_id)
-    if member is None:
-        return
-    if not member.is_new and (member_id in group.joining or member_id in group.syncing):
-        # The member is waiting for a response, so it sends no heartbeats. The response restarts the timer.
-        return
-    logger.info("group %s: the session of member %s expired", group.group_id, member_id)
-    remove_member(group, member_id, decision, ErrorCode.UNKNOWN_MEMBER_ID)
-    if group.state in (GroupState.STABLE, GroupState.COMPLETING_REBALANCE):
-        reason = f"the session of member {member_id} expired"
-        rebalance_or_complete_join(group, decision, reason)
-    elif group.state is GroupState.PREPARING_REBALANCE and group.has_all_members_joined:
-        complete_join(group, decision)
-
-
-def _sync_phase_ended(group: ClassicGroup, decision: GroupDecision) -> None:
+def sync_phase_ended(group: ClassicGroup, decision: GroupDecision) -> None:
     """Remove the members that joined the generation, but did not send SyncGroup in time."""
     if group.state not in (GroupState.COMPLETING_REBALANCE, GroupState.STABLE) or not group.pending_sync:
         return

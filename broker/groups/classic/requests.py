@@ -1,28 +1,24 @@
 """Requests of members with the classic protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup.
 
-A consumer group (KIP-848) can have such members, too. Their requests are passed on to `consumer/classic_members.py`.
+This module finds the group. joining.py, syncing.py, heartbeat.py and leaving.py have the rules of a classic group. A
+consumer group (KIP-848) can have such members, too. Their requests are passed on to `consumer/classic_members.py`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import Callable
 from copy import copy
-from functools import partial
 
 from millstream.broker.coordination import Reply
-from millstream.broker.groups.classic.group import ClassicGroup, GroupState, expect_heartbeat
-from millstream.broker.groups.classic.joining import Joiner, join
+from millstream.broker.groups.classic.group import ClassicGroup
+from millstream.broker.groups.classic.heartbeat import heartbeat
+from millstream.broker.groups.classic.joining import Joiner, check_request, join
+from millstream.broker.groups.classic.leaving import leave
 from millstream.broker.groups.classic.rebalance import (
-    generation,
-    maybe_complete_join,
     new_group,
-    rebalance_or_complete_join,
-    refuse_syncs,
-    remove_member,
-    sync_timer,
 )
+from millstream.broker.groups.classic.syncing import sync
 from millstream.broker.groups.common.assignment import TargetAssignment
 from millstream.broker.groups.consumer import classic_members
 from millstream.broker.groups.consumer.conversion import downgrade_if_possible
@@ -40,22 +36,13 @@ from millstream.protocol.messages.groups import (
     JoinGroupResponse,
     LeaveGroupRequest,
     LeaveGroupResponse,
-    MemberIdentity,
     MemberResponse,
     SyncGroupRequest,
     SyncGroupResponse,
 )
 
-logger = logging.getLogger(__name__)
-
-
 # The most members that are handled in one event-loop iteration, which keeps the iteration to a few milliseconds.
 MEMBERS_AT_ONCE = 500
-# The most protocols (assignment strategies) that one JoinGroup request may offer. Real clients offer a handful.
-PROTOCOLS_MAX = 1000
-# The most bytes of protocol metadata in one JoinGroup request. A larger request is refused: its metadata could not be
-# written to the log, but would take up memory until the member's session expires.
-PROTOCOLS_BYTES_MAX = 2 * 1024 * 1024
 
 
 class ClassicGroups:
@@ -65,15 +52,8 @@ class ClassicGroups:
 
     async def join(self, context: RequestContext, request: JoinGroupRequest) -> JoinGroupResponse:
         settings = self._runtime.broker_config()
-        longest_ms = settings.group_max_session_timeout_ms
-        if not request.group_id:
-            return JoinGroupResponse(error_code=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id)
-        if not settings.group_min_session_timeout_ms <= request.session_timeout_ms <= longest_ms:
-            return JoinGroupResponse(error_code=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=request.member_id)
-        size_bytes = sum([len(protocol.metadata) for protocol in request.protocols])
-        if len(request.protocols) > PROTOCOLS_MAX or size_bytes > PROTOCOLS_BYTES_MAX:
-            return JoinGroupResponse(error_code=ErrorCode.INVALID_REQUEST, member_id=request.member_id)
-
+        if code := check_request(request, settings):
+            return JoinGroupResponse(error_code=code, member_id=request.member_id)
         fresh_id = self._fresh_id()
 
         def rule(computed: TargetAssignment | None, shard: GroupShard, decision: GroupDecision, reply: Reply) -> None:
@@ -107,7 +87,7 @@ class ClassicGroups:
             if isinstance(group, ConsumerGroup):
                 classic_members.sync(group, request, decision, reply)
             else:
-                _sync(_classic(group, request.group_id), request, reply, decision)
+                sync(_classic(group, request.group_id), request, reply, decision)
 
         try:
             response: SyncGroupResponse = await self._runtime.ask_about(request.group_id, rule)
@@ -125,7 +105,7 @@ class ClassicGroups:
                 broker_config, group_config = shard.broker_config(), shard.group_config(request.group_id)
                 classic_members.heartbeat(group, request, computed, broker_config, group_config, decision, reply)
             else:
-                _heartbeat(_classic(group, request.group_id), request, reply, decision)
+                heartbeat(_classic(group, request.group_id), request, reply, decision)
 
         try:
             response: HeartbeatResponse = await self._runtime.ask_assigned(request.group_id, rule)
@@ -159,7 +139,7 @@ class ClassicGroups:
                 classic_members.leave(group, request, shard.group_config(request.group_id), decision, reply)
                 downgrade_if_possible(shard.groups, request.group_id, shard.broker_config(), decision)
             else:
-                _leave(_classic(group, request.group_id), request, reply, decision)
+                leave(_classic(group, request.group_id), request, reply, decision)
 
         try:
             response: LeaveGroupResponse = await self._runtime.ask_about(request.group_id, rule)
@@ -217,137 +197,3 @@ def _create_and_join(shard: GroupShard, joiner: Joiner, decision: GroupDecision)
     decision.records.append(new_group(group_id, decision.now_ms))
     decision.then = lambda later: join(_classic(shard.groups[group_id], group_id), joiner, later)
     decision.refused = lambda later, code: joiner.refuse(code, "", later)
-
-
-# --- SyncGroup ---------------------------------------------------------------------------------------------------
-
-
-def _sync(
-    group: ClassicGroup,
-    request: SyncGroupRequest,
-    reply: Reply,
-    decision: GroupDecision,
-) -> None:
-    """Handle SyncGroup: store the leader's assignment, and reply with the member's part once it is known.
-
-    Raises KafkaError if the member is unknown, has another generation or protocol, or must rejoin."""
-    if group.state is GroupState.EMPTY:
-        raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{group.group_id} has no members")
-    group.check_member(request.member_id, request.group_instance_id)
-    group.check_generation(request.generation_id)
-    _check_protocol(request.protocol_type, group.protocol_type)
-    _check_protocol(request.protocol_name, group.protocol_name)
-    if group.state is GroupState.PREPARING_REBALANCE:
-        raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, "a rebalance has started: join the group again")
-    group.pending_sync.discard(request.member_id)
-    if not group.pending_sync:
-        decision.cancel(sync_timer(group))
-    if group.state is GroupState.STABLE:
-        decision.reply(reply, _assignment(group, request.member_id))
-        return
-    _wait_for_assignment(group, request.member_id, reply, decision)
-    if group.is_leader(request.member_id):
-        assignments = {assigned.member_id: assigned.assignment for assigned in request.assignments}
-        decision.records.append(generation(group, assignments, decision.now_ms))
-        decision.then = partial(_answer_syncs, group)
-        decision.refused = partial(_assignment_refused, group)
-
-
-def _check_protocol(claimed: str | None, actual: str | None) -> None:
-    if claimed is not None and actual is not None and claimed != actual:
-        raise KafkaError(ErrorCode.INCONSISTENT_GROUP_PROTOCOL, f"the group uses {actual}, not {claimed}")
-
-
-def _wait_for_assignment(group: ClassicGroup, member_id: str, reply: Reply, decision: GroupDecision) -> None:
-    superseded = group.syncing.get(member_id)
-    if superseded is not None:
-        decision.reply(superseded, SyncGroupResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS))
-    group.syncing[member_id] = reply
-
-
-def _assignment(group: ClassicGroup, member_id: str) -> SyncGroupResponse:
-    return SyncGroupResponse(
-        protocol_type=group.protocol_type,
-        protocol_name=group.protocol_name,
-        assignment=group.members[member_id].assignment,
-    )
-
-
-def _answer_syncs(group: ClassicGroup, decision: GroupDecision) -> None:
-    """Send each waiting SyncGroup request its assignment.
-
-    Runs after the group record with the leader's assignment was applied. That record made the group Stable and set the
-    assignment of every member."""
-    assert group.state is GroupState.STABLE, f"a replayed assignment left the group {group.state}"
-    for member_id, reply in group.syncing.items():
-        decision.reply(reply, _assignment(group, member_id))
-        # Restart the member's session timer. It may have run out while the SyncGroup request waited, which does not
-        # remove a member.
-        expect_heartbeat(group, group.members[member_id], decision)
-    group.syncing.clear()
-
-
-def _assignment_refused(group: ClassicGroup, decision: GroupDecision, code: ErrorCode) -> None:
-    refuse_syncs(group, decision, code)
-    reason = f"the assignment could not be written ({code.name})"
-    rebalance_or_complete_join(group, decision, reason)
-
-
-# --- Heartbeat ---------------------------------------------------------------------------------------------------
-
-
-def _heartbeat(group: ClassicGroup, request: HeartbeatRequest, reply: Reply, decision: GroupDecision) -> None:
-    """Handle Heartbeat: extend the member's session, and report whether a rebalance has begun.
-
-    Raises KafkaError if the sender is not a member of the current generation."""
-    member = group.check_member(request.member_id, request.group_instance_id)
-    group.check_generation(request.generation_id)
-    expect_heartbeat(group, member, decision)
-    # No error while the group waits for its assignment: clients send heartbeats as soon as they have joined.
-    rebalancing = group.state is GroupState.PREPARING_REBALANCE
-    code = ErrorCode.REBALANCE_IN_PROGRESS if rebalancing else ErrorCode.NONE
-    decision.reply(reply, HeartbeatResponse(error_code=code))
-
-
-# --- LeaveGroup --------------------------------------------------------------------------------------------------
-
-
-def _leave(
-    group: ClassicGroup,
-    request: LeaveGroupRequest,
-    reply: Reply,
-    decision: GroupDecision,
-) -> None:
-    """Handle LeaveGroup: remove members, and rebalance the group.
-
-    `request.members` contains the leaving members. The handler fills it for v0–v2."""
-    responses = []
-    for identity in request.members:
-        code = _leave_one(group, identity, decision)
-        responses.append(
-            MemberResponse(member_id=identity.member_id, group_instance_id=identity.group_instance_id, error_code=code)
-        )
-    left = [response.member_id or str(response.group_instance_id) for response in responses if not response.error_code]
-    if left and group.can_rebalance and group.state is not GroupState.EMPTY:
-        rebalance_or_complete_join(group, decision, f"{', '.join(left)} left")
-    elif left:
-        maybe_complete_join(group, decision)
-    decision.reply(reply, LeaveGroupResponse(members=responses))
-
-
-def _leave_one(group: ClassicGroup, identity: MemberIdentity, decision: GroupDecision) -> ErrorCode:
-    member_id: str | None = identity.member_id
-    if not member_id:
-        # KIP-345: administrators remove a static member by its instance id, without a member id.
-        instance_id = identity.group_instance_id
-        member_id = None if instance_id is None else group.static_members.get(instance_id)
-        if member_id is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
-    elif member_id not in group.pending_members:
-        try:
-            group.check_member(member_id, identity.group_instance_id)
-        except KafkaError as error:
-            return error.code
-    logger.info("member %s leaves group %s (%s)", member_id, group.group_id, identity.reason or "no reason provided")
-    remove_member(group, member_id, decision, ErrorCode.UNKNOWN_MEMBER_ID)
-    return ErrorCode.NONE

@@ -10,13 +10,14 @@ Partitions and tasks move between members in steps, so that two members never ha
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Hashable, Iterable, Mapping, Set
+from collections.abc import Callable, Hashable, Iterable, Set
 from dataclasses import replace
 from enum import StrEnum
 from typing import Any, TypeVar
 
 from millstream.broker.groups.common.group import REVOCATION, AssignedGroup, Draft
 from millstream.broker.groups.common.member import JOIN_EPOCH, AssignedMember, MemberState
+from millstream.broker.groups.common.member_epochs import check_commit_epoch, stale_epoch
 from millstream.broker.groups.records import GroupDecision
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
@@ -88,14 +89,14 @@ class ReconcilingGroup(AssignedGroup[M, A]):
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"members of a {self.group_type} group need OffsetCommit v{MEMBER_EPOCH_MIN_VERSION}",
             )
-        _check_epoch(member, request.generation_id_or_member_epoch, self.assigned_for(request))
+        check_commit_epoch(member, request.generation_id_or_member_epoch, self.assigned_for(request))
 
     def check_transactional_commit(self, request: TxnOffsetCommitRequest) -> None:
         epoch = request.generation_id_or_member_epoch
         if epoch < 0 and (self.is_empty or (not request.member_id and request.group_instance_id is None)):
             return  # TxnOffsetCommit before v3 does not name the member
         member = self.check_member(request.member_id, request.group_instance_id)
-        _check_epoch(member, epoch, self.assigned_for(request))
+        check_commit_epoch(member, epoch, self.assigned_for(request))
 
     @abstractmethod
     def assigned_for(self, request: OffsetCommitRequest | TxnOffsetCommitRequest) -> Iterable[A]:
@@ -106,7 +107,7 @@ class ReconcilingGroup(AssignedGroup[M, A]):
             return
         member = self.check_member(member_id or "", None)
         if member_epoch != member.epoch:
-            raise _stale(member)
+            raise stale_epoch(member)
 
     def check_offset_deletion(self) -> None:
         """Never reject an OffsetDelete request as a whole.
@@ -121,20 +122,6 @@ G = TypeVar("G", bound=ReconcilingGroup[Any, Any])
 
 
 # --- steps of a heartbeat --------------------------------------------------------------------------------------------
-
-
-def check_heartbeat_epoch(member: AssignedMember[A], epoch: int, owned: Set[A] | None) -> None:
-    """Check the member epoch of a heartbeat.
-
-    `owned` is what the client says it has, or None. Raises FENCED_MEMBER_EPOCH."""
-    if epoch == member.epoch:
-        return
-    if epoch == member.previous_epoch and owned is not None and owned <= member.assigned.keys():
-        return  # the client missed the response with its new epoch, so its previous one is accepted
-    raise KafkaError(
-        ErrorCode.FENCED_MEMBER_EPOCH,
-        f"member {member.member_id} is at epoch {member.epoch}, not {epoch}: give up all partitions, and join again",
-    )
 
 
 def replace_static(draft: Draft[G], former: AssignedMember[A], member: AssignedMember[A]) -> None:
@@ -199,23 +186,4 @@ def reconcile(
         state=MemberState.STABLE if free == missing else MemberState.UNRELEASED,
         assigned=kept | dict.fromkeys(free, epoch),
         revoking={},
-    )
-
-
-# --- epochs of requests for offsets ----------------------------------------------------------------------------------
-
-
-def _check_epoch(member: AssignedMember[A], epoch: int, needed: Iterable[A]) -> None:
-    """Raises KafkaError unless the member still had all these partitions when it committed their offsets."""
-    if epoch == member.epoch:
-        return
-    held: Mapping[A, int] = {**member.assigned, **member.revoking}
-    if epoch > member.epoch or not all(held.get(each, epoch + 1) <= epoch for each in needed):
-        raise _stale(member)
-
-
-def _stale(member: AssignedMember[Any]) -> KafkaError:
-    return KafkaError(
-        ErrorCode.ILLEGAL_GENERATION if member.is_classic else ErrorCode.STALE_MEMBER_EPOCH,
-        f"member {member.member_id} is at epoch {member.epoch}: send the next heartbeat, and try again",
     )

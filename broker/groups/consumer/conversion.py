@@ -13,7 +13,7 @@ import logging
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.groups.classic import rebalance
+from millstream.broker.groups.classic import rebalance, timers
 from millstream.broker.groups.classic.group import ClassicGroup
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE
 from millstream.broker.groups.classic.member import Member as ClassicMember
@@ -176,7 +176,7 @@ def downgrade_if_possible(
     def start_timers(later: GroupDecision) -> None:
         classic = groups[group_id]
         assert isinstance(classic, ClassicGroup), "its first record was just written"
-        rebalance.start_timers(classic, later)
+        timers.start_timers(classic, later)
 
     if decision.records and isinstance(groups.get(group_id), ConsumerGroup):
         decision.then = downgrade
@@ -194,7 +194,7 @@ def _downgraded(group: ConsumerGroup, now_ms: int) -> list[GroupLogRecord]:
     """The records that turn a consumer group into a classic group: its tombstones, and a classic group record.
 
     If the members have not reached their target assignment yet, the classic group record names no leader.
-    `rebalance.start_timers` takes that as the signal to start a rebalance.
+    `timers.start_timers` takes that as the signal to start a rebalance.
     """
     classic, names = ClassicGroup(group.group_id), group.topic_names()
     assignments = {}

@@ -23,7 +23,8 @@ from millstream.broker.groups.classic.group import ClassicGroup
 from millstream.broker.groups.common.assignment import TargetAssignment, Unassigned
 from millstream.broker.groups.common.group import SESSION, Draft, update_epoch
 from millstream.broker.groups.common.member import JOIN_EPOCH, sender_problem
-from millstream.broker.groups.common.reconciliation import check_heartbeat_epoch, reconcile_member, replace_static
+from millstream.broker.groups.common.member_epochs import check_heartbeat_epoch
+from millstream.broker.groups.common.reconciliation import reconcile_member, replace_static
 from millstream.broker.groups.common.records import by_topic
 from millstream.broker.groups.consumer.assignment import assign, preferred_assignor
 from millstream.broker.groups.consumer.conversion import check_upgrade, downgrade_if_possible, upgrade

@@ -19,7 +19,8 @@ from millstream.broker.groups.common.assignment import (
 )
 from millstream.broker.groups.common.group import SESSION, Draft, update_epoch
 from millstream.broker.groups.common.member import JOIN_EPOCH, sender_problem
-from millstream.broker.groups.common.reconciliation import check_heartbeat_epoch, reconcile_member, replace_static
+from millstream.broker.groups.common.member_epochs import check_heartbeat_epoch
+from millstream.broker.groups.common.reconciliation import reconcile_member, replace_static
 from millstream.broker.groups.common.records import Part
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime

@@ -1,7 +1,7 @@
 """Fast path of produce requests: no message objects, one wait, and one encoded response for all partitions.
 
 `begin` takes requests with acks=1 or all if `protocol.produce_bytes` can read them, all their topics are on this node,
-and the client may write to them. It leaves other requests to `produce.handle`, without side effects. All paths give
+and the client may write to them. It leaves other requests to general_path.py, without side effects. All paths give
 the same responses, and a property test checks that.
 
 A batch that `Partition.append_plain` does not take is appended as in the general path. If any partition has an error,
@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from millstream.broker.handlers.produce import TOPIC_ID_MIN_VERSION, add_leader_hints
+from millstream.broker.handlers.produce.general_path import TOPIC_ID_MIN_VERSION, add_leader_hints
 from millstream.broker.handlers.produce.pending import LOOP_MS_MAX, NO_PROMISE, PendingProduce
 from millstream.broker.network import Connection, Encoder, PendingResponse
 from millstream.broker.partition import Partition, Promise

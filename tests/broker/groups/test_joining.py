@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.groups import GroupWorld, subscription
 
-from millstream.broker.groups.classic.requests import PROTOCOLS_BYTES_MAX, PROTOCOLS_MAX
+from millstream.broker.groups.classic.joining import PROTOCOLS_BYTES_MAX, PROTOCOLS_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupRequestProtocol
 

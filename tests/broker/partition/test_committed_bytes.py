@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from millstream.broker.partition.waiting_readers import CommittedBytes
+from millstream.broker.partition.committed_bytes import CommittedBytes
 
 
 def test_write_counts_when_the_high_watermark_reaches_its_end() -> None:

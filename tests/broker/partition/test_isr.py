@@ -6,6 +6,7 @@ import pytest
 
 from millstream.broker.partition import isr
 from millstream.broker.partition.isr import FollowerProgress
+from millstream.broker.partition.min_isr import is_under_min_isr
 
 LAG_MS = 1000
 
@@ -44,7 +45,8 @@ def test_maximal_isr_contains_current_and_proposed_replicas(
 
 @pytest.mark.parametrize(("wanted", "replicas", "expected"), [(1, 3, 1), (2, 3, 2), (2, 1, 1), (3, 3, 3)])
 def test_min_isr_is_limited_by_the_replica_count(wanted: int, replicas: int, expected: int) -> None:
-    assert isr.effective_min_isr(wanted, replicas) == expected
+    assert not is_under_min_isr(wanted, in_sync_machines=expected, assigned_machines=replicas)
+    assert is_under_min_isr(wanted, in_sync_machines=expected - 1, assigned_machines=replicas)
 
 
 @pytest.mark.parametrize(

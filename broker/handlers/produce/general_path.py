@@ -1,0 +1,335 @@
+"""The general path of produce requests: it serves every request that the fast paths leave, and checks all its fields.
+
+It also checks permissions, creates missing topics, and has transactions verified before it appends.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Coroutine, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any
+
+from millstream.broker.coordination import TransactionalProducer
+from millstream.broker.event_loop.slices import Steps, finish
+from millstream.broker.handlers.produce.handover import produce_at_new_leaders
+from millstream.broker.handlers.produce.pending import NO_PROMISE, PendingProduce, fill_in, is_transactional
+from millstream.broker.metadata.listener_view import MOVED, LeaderHints
+from millstream.broker.partition import Partition
+from millstream.broker.request import CloseConnection, Deferred, RequestContext
+from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
+from millstream.broker.services import Services
+from millstream.broker.services.access import is_allowed, require
+from millstream.broker.services.locating import find_by_id, find_by_name
+from millstream.broker.services.mutation_quota import Mutations
+from millstream.broker.transactions import PartitionKey, Unverified, has_several_producers
+from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.fetch import LeaderIdAndEpoch, NodeEndpoint
+from millstream.protocol.messages.produce import (
+    PartitionProduceData,
+    PartitionProduceResponse,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+    TopicProduceResponse,
+)
+
+CURRENT_LEADER_MIN_VERSION = 10
+TOPIC_ID_MIN_VERSION = 13
+
+Refused = Mapping[PartitionKey, KafkaError]
+# Topics of the request that the sender may not write to.
+Denied = Sequence[tuple[TopicProduceData, KafkaError]]
+
+# A request with more partitions than this is handled a few milliseconds at a time, so that other requests are served in
+# between.
+PARTITIONS_AT_ONCE = 500
+# A response names the new leaders of at most so many partitions. The client finds the others in the metadata.
+LEADER_HINTS_MAX = 500
+
+
+def handle(
+    services: Services, context: RequestContext, request: ProduceRequest
+) -> Deferred | Coroutine[Any, Any, Deferred]:
+    if services.authorizer is None:
+        return _begin(services, context, request, ())
+    authorizing = services.slices.start(_remove_denied(services, context, request))
+    if authorizing.done():
+        return _begin(services, context, request, authorizing.result())
+    return _authorize_then_produce(services, context, request, authorizing)
+
+
+async def _authorize_then_produce(
+    services: Services, context: RequestContext, request: ProduceRequest, authorizing: Awaitable[Denied]
+) -> Deferred:
+    begun = _begin(services, context, request, await authorizing)
+    return begun if isinstance(begun, Deferred) else await begun
+
+
+def _remove_denied(services: Services, context: RequestContext, request: ProduceRequest) -> Steps[Denied]:
+    """Remove the topics that the sender may not write to from the request, and return them."""
+    by_id = services.metadata.image.topics_by_id
+    permitted = []
+    denied = []
+    for topic in request.topic_data:
+        known = by_id.get(topic.topic_id) if context.api_version >= TOPIC_ID_MIN_VERSION else topic
+        if known is None:
+            # Refuse an unknown id now. If the topic were created while the request waits, the write would skip this
+            # check.
+            denied.append((topic, KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)))
+            yield
+            continue
+        try:
+            # Without a transactional id there is no permission to check: `check_records` refuses such batches later.
+            if request.transactional_id is not None and any(
+                is_transactional(data.records) for data in topic.partition_data
+            ):
+                require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
+            require(services, context, WRITE_TOPIC, known.name)
+        except KafkaError as error:
+            # The error message names the topic. Hide it from a client that sent an id and may not describe the topic.
+            is_visible = known is topic or is_allowed(services, context, DESCRIBE_TOPIC, known.name)
+            denied.append((topic, KafkaError(error.code, error.message if is_visible else "")))
+        else:
+            permitted.append(topic)
+        yield
+    request.topic_data = permitted
+    return denied
+
+
+def _begin(
+    services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
+) -> Deferred | Coroutine[Any, Any, Deferred]:
+    if request.transactional_id is not None and has_several_producers(request):
+        error = KafkaError(ErrorCode.INVALID_PRODUCER_ID_MAPPING, "the transactional records have several producers")
+        denied = [*denied, *((topic, error) for topic in request.topic_data)]
+        request.topic_data = []
+    if services.handover.is_active and not denied:
+        return _hand_over(services, context, request)
+    if request.transactional_id is not None and request.topic_data:
+        unverified = services.transaction_verifier.unverified_partitions(context.api_version, request)
+        if unverified:
+            return _verify_then_produce(services, context, request, denied, unverified)
+    if context.api_version < TOPIC_ID_MIN_VERSION and services.config.auto_create_topics_enable:
+        known = services.metadata.image.topics_by_name
+        missing = list(dict.fromkeys([topic.name for topic in request.topic_data if topic.name not in known]))
+        if missing:
+            return _create_then_produce(services, context, request, denied, missing)
+    if sum([len(topic.partition_data) for topic in request.topic_data]) > PARTITIONS_AT_ONCE:
+        return _produce_in_slices(services, context, request, denied)
+    pending = finish(_produce(services, context, request, denied))
+    return pending.answer if not pending.unappended else pending.appended()
+
+
+async def _produce_in_slices(
+    services: Services,
+    context: RequestContext,
+    request: ProduceRequest,
+    denied: Denied,
+    refused: Refused | None = None,
+) -> Deferred:
+    pending = await services.slices.run(_produce(services, context, request, denied, refused))
+    return await pending.appended()
+
+
+async def _hand_over(services: Services, context: RequestContext, request: ProduceRequest) -> Deferred:
+    """While this broker shuts down: wait until other brokers lead its partitions, and pass the records on to them.
+
+    The new leaders check the permissions of this node, not those of the client. So this node checks the client's
+    permissions again."""
+    await services.handover.wait_until_moved()
+    denied = await _authorize_again(services, context, request, ())
+    produce_here = partial(_produce_during_handover, services, context, request, denied)
+    return await (produce_here() if denied else produce_at_new_leaders(services, context, request, produce_here))
+
+
+async def _produce_during_handover(
+    services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
+) -> Deferred:
+    """Serve a request on this broker during its shutdown, for example because it still leads some of the partitions."""
+    if request.transactional_id is not None:
+        unverified = services.transaction_verifier.unverified_partitions(context.api_version, request)
+        if unverified:
+            return await _verify_then_produce(services, context, request, denied, unverified)
+    return await _produce_in_slices(services, context, request, denied)
+
+
+async def _verify_then_produce(
+    services: Services,
+    context: RequestContext,
+    request: ProduceRequest,
+    denied: Denied,
+    unverified: Mapping[TransactionalProducer, Mapping[PartitionKey, Unverified]],
+) -> Deferred:
+    assert request.transactional_id is not None
+    refused = await services.transaction_verifier.verify_produce(
+        context.api_version, request.transactional_id, unverified
+    )
+    denied = await _authorize_again(services, context, request, denied)
+    return await _produce_in_slices(services, context, request, denied, refused)
+
+
+async def _authorize_again(
+    services: Services, context: RequestContext, request: ProduceRequest, denied: Denied
+) -> Denied:
+    """Check the login and the permissions again, which the sender may have lost while the request waited.
+
+    Returns `denied` and the topics that are denied now."""
+    login = context.session.revocable_login
+    if login is not None and login.is_revoked():
+        raise CloseConnection("the login was deleted")
+    if services.authorizer is None:
+        return denied
+    return [*denied, *await services.slices.run(_remove_denied(services, context, request))]
+
+
+async def _create_then_produce(
+    services: Services, context: RequestContext, request: ProduceRequest, denied: Denied, missing: list[str]
+) -> Deferred:
+    permitted = [name for name in missing if is_allowed(services, context, CREATE_TOPIC, name)]
+    to_create, _ = await services.slices.run(Mutations(services, context).split_missing(permitted))
+    # An error is not reported here: the partition lookup then reports that the topic does not exist.
+    with suppress(KafkaError):
+        await services.controller.auto_create_topics(to_create, context.session)
+    denied = await _authorize_again(services, context, request, denied)
+    return await _produce_in_slices(services, context, request, denied)
+
+
+def _produce(
+    services: Services,
+    context: RequestContext,
+    request: ProduceRequest,
+    denied: Denied,
+    refused: Refused | None = None,
+) -> Steps[GeneralProduce]:
+    """Append the batches of the request, one partition in each step.
+
+    `refused`: partitions of transactions that their coordinator does not know."""
+    pending = GeneralProduce(services, context, request, refused or {})
+    now_ms = services.clock.now_ms()
+    for topic in request.topic_data:
+        topic_response = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id)
+        pending.response.responses.append(topic_response)
+        for data in topic.partition_data:
+            topic_response.partition_responses.append(pending.append_partition(topic, data, now_ms))
+            yield
+    for topic, error in denied:
+        topic_response = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id)
+        pending.response.responses.append(topic_response)
+        for data in topic.partition_data:
+            topic_response.partition_responses.append(pending.refuse_partition(data.index, error))
+            yield
+    pending.wait_until_durable()
+    return pending
+
+
+class GeneralProduce(PendingProduce):
+    """A produce request of the general path. `response` is filled in as its partitions are appended."""
+
+    __slots__ = ("_all_appended", "_partitions", "_refused", "answer", "listener_name", "response")
+
+    def __init__(self, services: Services, context: RequestContext, request: ProduceRequest, refused: Refused) -> None:
+        has_transactional_id = request.transactional_id is not None
+        super().__init__(services, context.api_version, request.acks, request.timeout_ms, has_transactional_id)
+        self._refused = refused
+        self.listener_name = context.session.listener_name
+        self.answer = Deferred()
+        self.response = ProduceResponse()
+        # The response of each partition, in the order of the request.
+        self._partitions: list[PartitionProduceResponse] = []
+        self._all_appended: asyncio.Future[None] | None = None
+
+    def append_partition(
+        self, topic: TopicProduceData, data: PartitionProduceData, now_ms: int
+    ) -> PartitionProduceResponse:
+        response = PartitionProduceResponse(index=data.index)
+        place = len(self._partitions)
+        self._partitions.append(response)
+        try:
+            partition = self._find(topic, data.index)
+            if self._refused:
+                key = topic.topic_id if self.version >= TOPIC_ID_MIN_VERSION else topic.name
+                refusal = self._refused.get((key, data.index))
+                if refusal is not None:
+                    raise refusal
+            if self.acks not in (-1, 0, 1):
+                raise KafkaError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks is {self.acks}; it must be -1 (all), 0 or 1")
+            if data.records is None or not len(data.records):
+                raise KafkaError(ErrorCode.INVALID_RECORD, "the request holds no records for this partition")
+            result = self.append(partition, data.records, now_ms)
+        except KafkaError as error:
+            self.refuse(place, error)
+            self.promises.append(NO_PROMISE)
+        else:
+            if result is not None:
+                fill_in(response, result)
+        return response
+
+    def refuse_partition(self, index: int, error: KafkaError) -> PartitionProduceResponse:
+        response = PartitionProduceResponse(index=index)
+        self._partitions.append(response)
+        self.promises.append(NO_PROMISE)
+        self.refuse(len(self._partitions) - 1, error)
+        return response
+
+    def _find(self, topic: TopicProduceData, index: int) -> Partition:
+        if self.version < TOPIC_ID_MIN_VERSION:
+            return find_by_name(self.services, topic.name, index)
+        return find_by_id(self.services, topic.topic_id, index)
+
+    def wait_until_durable(self) -> None:
+        """Begin to wait for the group commit, also with acks=0. Call it when all but the large batches are appended.
+
+        Even acks=0 waits, so that the request's bytes count as memory in use until the commit. Otherwise a producer
+        that is faster than the disk could fill the memory.
+        """
+        if any(promise is not NO_PROMISE for promise in self.promises):
+            self.services.partitions.when_durable(self.durable)
+        else:
+            self.durable()
+
+    async def appended(self) -> Deferred:
+        """Wait until `LargeBatches` has appended its batches of this request."""
+        if self.unappended:
+            self._all_appended = asyncio.get_running_loop().create_future()
+            await self._all_appended
+        return self.answer
+
+    def all_appended(self) -> None:
+        if self._all_appended is not None:
+            self._all_appended.set_result(None)
+
+    def response_at(self, place: int) -> PartitionProduceResponse:
+        return self._partitions[place]
+
+    def complete(self) -> None:
+        add_leader_hints(self.services, self.version, self.listener_name, self.response)
+        self.answer.resolve(self.response if self.acks else self._outcome_without_response())
+
+    def _outcome_without_response(self) -> CloseConnection | None:
+        """The outcome of a request with acks=0: None, or CloseConnection if a partition failed.
+
+        There is no response, so closing the connection is the only way to report an error. The producer then reconnects
+        and refreshes its metadata."""
+        failed = next((partition for partition in self._partitions if partition.error_code), None)
+        if failed is None:
+            return None
+        return CloseConnection(f"a produce request with acks=0 failed with {ErrorCode(failed.error_code).name}")
+
+
+def add_leader_hints(services: Services, version: int, listener: str, response: ProduceResponse) -> None:
+    """KIP-951: name the current leader of each partition that this node does not lead."""
+    if version < CURRENT_LEADER_MIN_VERSION:
+        return
+    moved = [
+        (partition, topic.name or topic.topic_id)
+        for topic in response.responses
+        for partition in topic.partition_responses
+        if partition.error_code in MOVED
+    ]
+    if moved:
+        hints = LeaderHints(services.metadata.image, listener, LeaderIdAndEpoch, NodeEndpoint)
+        for partition, topic_name_or_id in moved[:LEADER_HINTS_MAX]:
+            hints.add(partition, topic_name_or_id, partition.index)
+        response.node_endpoints = hints.endpoints

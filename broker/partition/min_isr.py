@@ -1,0 +1,28 @@
+"""`min.insync.replicas`: when a partition has too few in-sync replicas to accept records with acks=all.
+
+Such records are refused with NOT_ENOUGH_REPLICAS. Those that were already appended and wait for followers get
+NOT_ENOUGH_REPLICAS_AFTER_APPEND. The high watermark does not move meanwhile (KIP-966), so every record that was
+acknowledged with acks=all is on at least that many replicas. Replicas on the same machine count as one, because they
+fail together.
+"""
+
+from __future__ import annotations
+
+from millstream.protocol.errors import ErrorCode, KafkaError
+
+
+def is_under_min_isr(min_insync_replicas: int, *, in_sync_machines: int, assigned_machines: int) -> bool:
+    """Whether too few machines have an in-sync replica.
+
+    The setting is limited to the number of machines that have a replica, as Kafka limits it to that of the replicas."""
+    return in_sync_machines < min(min_insync_replicas, assigned_machines)
+
+
+def not_enough_replicas(partition_name: str, *, in_sync_replicas: int, in_sync_machines: int) -> KafkaError:
+    """The error for records with acks=all while `is_under_min_isr`."""
+    is_shared = in_sync_machines != in_sync_replicas
+    shared = f" (counted as {in_sync_machines}, because some share a machine)" if is_shared else ""
+    return KafkaError(
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        f"{partition_name} has {in_sync_replicas} in-sync replicas{shared}, fewer than min.insync.replicas",
+    )
