@@ -64,10 +64,11 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int | None:
-    """Tests in `scripts/test` wait for other processes for about half of their time, so three of them share two cores.
+    """Slow tests wait for other processes for a third to half of their time, so three of them share two cores.
 
-    Other runs use the default: one worker for each core."""
-    return (3 * usable_cores() + 1) // 2 if config.option.markexpr == "not exhaustive" else None
+    Tests that judge CPU time, and a run of only the fast tests, get the default: one worker for each core."""
+    is_shared = config.option.markexpr in ("not exhaustive", "exhaustive and not timing")
+    return (3 * usable_cores() + 1) // 2 if is_shared else None
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:

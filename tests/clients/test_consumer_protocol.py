@@ -99,7 +99,6 @@ def test_command_line_shows_the_protocol_of_each_member_of_a_mixed_group(
     assert {(row[-3], row[-1]) for row in rows[2:]} == {("new", "consumer"), ("old", "classic")}
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize(
     ("first", "second"), mostly_exhaustive([(CLASSIC, PROTOCOL), (PROTOCOL, CLASSIC), (COOPERATIVE, PROTOCOL)])
 )

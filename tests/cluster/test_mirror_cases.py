@@ -87,7 +87,6 @@ def write_transactions(bootstrap: str) -> None:
         client.abort_transaction() if number % 3 == 0 else client.commit_transaction()
 
 
-@pytest.mark.essential
 def test_committed_records_are_equal_when_others_were_aborted(mirrored: Mirrored) -> None:
     write_transactions(mirrored.source)
     mirrored.copy("orders")

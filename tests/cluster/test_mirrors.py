@@ -59,7 +59,6 @@ def test_copy_has_equal_batches_of_all_codecs(mirrored: Mirrored) -> None:
         assert copy == stored_batches(mirrored.source, "orders", partition)
 
 
-@pytest.mark.essential
 def test_copy_continues_after_restarts_of_both_sides(
     source: millstream.Cluster, target: millstream.Cluster, mirrored: Mirrored
 ) -> None:
@@ -159,7 +158,6 @@ def test_failover_during_a_copy_names_the_first_offset_that_is_missing(mirrored:
     assert message == f"orders-0: {count - copied} records of the source are missing, from offset {copied} on"
 
 
-@pytest.mark.essential
 def test_failover_works_when_the_source_is_gone(source: millstream.Cluster, mirrored: Mirrored) -> None:
     deliver(producer(source.bootstrap), "orders", [{"value": b"1"}])
     mirrored.copy("orders")

@@ -61,6 +61,7 @@ def test_build_succeeds_without_compiled_parsers_when_cython_fails(tmp_path: Pat
     assert "the parsers are not compiled" in outcome.stdout + outcome.stderr
 
 
+@pytest.mark.exhaustive
 def test_wheel_installs_one_package_with_all_modules(wheel: Path) -> None:
     names = [Path(name) for name in zipfile.ZipFile(wheel).namelist()]
     installed = {name.as_posix() for name in names if ".dist-info" not in name.parts[0]}

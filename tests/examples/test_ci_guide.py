@@ -117,7 +117,6 @@ def test_steps_of_a_github_workflow_run_the_tests(project: Path, name: str) -> N
     check_that_tests_ran_and_broker_ended(project)
 
 
-@pytest.mark.essential
 def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:
     script = "\n".join(yaml.safe_load(FILES[".gitlab-ci.yml"])["test"]["script"])
 

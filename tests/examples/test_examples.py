@@ -62,6 +62,7 @@ def test_delayed_job_is_not_early(broker: BrokerProcess) -> None:
     assert float(found["remind"]) >= 2
 
 
+@pytest.mark.exhaustive
 def test_redrive_gives_failed_jobs_back(broker: BrokerProcess) -> None:
     lines = run("redrive.py", broker.bootstrap).splitlines()
 

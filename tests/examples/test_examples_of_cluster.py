@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
+import pytest
 from style.source_files import ROOT
 from support.processes.confluent import consumer
 
@@ -16,6 +17,7 @@ import millstream
 EXAMPLE = re.compile(r"^\| `(cluster\.(\w+)\(.*\))` \|", re.MULTILINE)
 
 
+@pytest.mark.exhaustive
 def test_every_method_of_cluster_has_an_example_that_runs() -> None:
     guide = (ROOT / "docs" / "guides" / "testing.md").read_text(encoding="utf-8")
     examples = {method: code for code, method in EXAMPLE.findall(guide)}

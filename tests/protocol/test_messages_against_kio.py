@@ -16,6 +16,7 @@ from millstream.protocol.schema import Message
 ROUNDS = 3
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("cls", all_messages(), ids=lambda cls: cls.__name__)
 def test_messages_are_encoded_and_decoded_like_kio_does(cls: type[Message]) -> None:
     for version in versions_of(cls):

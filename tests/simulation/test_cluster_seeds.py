@@ -42,8 +42,7 @@ def test_cluster_keeps_all_invariants_under_faults(first_seed: int) -> None:
         run_cluster_seed(seed, faults_max=FAULTS_MAX)
 
 
-@pytest.mark.essential
-@pytest.mark.parametrize("first_seed", mostly_exhaustive(range(0, 200, SEEDS_PER_TEST)))
+@pytest.mark.parametrize("first_seed", range(0, 200, SEEDS_PER_TEST))
 def test_transactions_keep_all_invariants_under_faults(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         run_cluster_seed(seed, start_clients=start_transactional_clients, faults_max=FAULTS_MAX)

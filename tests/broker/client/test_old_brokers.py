@@ -108,6 +108,7 @@ def test_login_uses_the_versions_of_an_old_broker(start_broker):
         client.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("newest", [KAFKA_2_1, OLD_MESSAGES], ids=["2.1", "old messages"])
 def test_records_and_groups_of_an_old_broker(newest, start_broker):
     with OldBroker(newest) as old:

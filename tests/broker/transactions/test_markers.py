@@ -52,6 +52,7 @@ def test_markers_wait_for_the_commit_of_the_decision(world: TransactionWorld) ->
     assert world.leaders.markers == {(TOPIC, 0): [marker()]}
 
 
+@pytest.mark.exhaustive
 def test_transaction_completes_when_the_last_broker_is_back(world: TransactionWorld) -> None:
     world.leaders.down.add(2)
     producer = world.begin(range(4))

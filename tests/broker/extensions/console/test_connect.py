@@ -265,7 +265,7 @@ def test_address_is_checked_at_the_start_and_never_shown() -> None:
     assert "s3cret" not in repr(config)
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_connector_can_have_the_name_of_a_page_of_topics(console: ConsoleClient) -> None:
     for name in ("events", "download"):
         assert console.refusal(f"/connect/worker/{name}") == (404, "connect.url does not name worker")

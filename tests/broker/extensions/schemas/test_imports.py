@@ -19,7 +19,7 @@ PACKAGES = (
 )
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("module", "loaded"),
     [

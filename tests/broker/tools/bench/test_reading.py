@@ -136,7 +136,7 @@ def test_every_consumer_reads_all_records_with_fan_out() -> None:
     assert result.total_messages == 120
 
 
-@pytest.mark.slow
+@pytest.mark.exhaustive
 def test_round_trip_measures_latency_and_verifies_records() -> None:
     class Counting(SilentObserver):
         records = 0

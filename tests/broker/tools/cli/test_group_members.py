@@ -149,7 +149,6 @@ def test_member_takes_over_partitions_when_another_is_killed(group: GroupOfProce
     group.wait_until_read(group.produce_to_all(), first)
 
 
-@pytest.mark.essential
 def test_member_commits_and_leaves_the_group_on_sigterm(group: GroupOfProcesses) -> None:
     first, second = group.start_two_members()
 
