@@ -15,7 +15,7 @@ from millstream.broker.config.listener_security import ListenerSecurity, check_l
 from millstream.broker.config.listeners import Listener, host_and_port, local_host
 from millstream.broker.config.principal_rules import PrincipalRules
 from millstream.broker.config.security_settings import SecuritySettings, parse_super_users
-from millstream.broker.config.sources import load_config
+from millstream.broker.config.startup_sources import load_config
 from millstream.broker.config.topic_configs import (
     TOPIC_DEFINITIONS,
     effective_topic_configs,

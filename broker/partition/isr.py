@@ -1,4 +1,4 @@
-"""In-sync replica rules of a leader: which replicas are in sync, which may join, and which records are committed.
+"""In-sync replica rules of a leader: which replicas are in sync, and which may join.
 
 The leader proposes changes, and the controller decides about them. It also removes brokers that stop or fail, without a
 proposal (`controller/leadership.py`).
@@ -11,11 +11,6 @@ so its fetch offset is its acknowledgement.
 | isr | the in-sync replicas according to the metadata; always includes the leader |
 | proposed isr | what the leader requested from the controller, while there is no response |
 | maximal isr | the union of both: any of these may be elected, whether or not the controller agrees |
-| high watermark | the lowest log end offset in the maximal isr; it never decreases |
-
-The high watermark also waits for a follower outside the isr that keeps up. Otherwise, under load, it would always be
-ahead of that follower's fetches, and the follower could never join. The high watermark does not move while too
-few replicas are in sync, see min_isr.py.
 """
 
 from __future__ import annotations
@@ -80,15 +75,6 @@ class FollowerProgress:
 
 def maximal_isr(isr: Iterable[int], proposed: Iterable[int] | None) -> frozenset[int]:
     return frozenset(isr) if proposed is None else frozenset(isr) | frozenset(proposed)
-
-
-def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) -> int:
-    """Return the end offset of the records that the leader has on disk and that every counted follower has."""
-    end_offset = durable_end_offset
-    for follower in counted:
-        if follower.end_offset < end_offset:
-            end_offset = follower.end_offset
-    return end_offset
 
 
 def may_join(follower: FollowerProgress, *, high_watermark: int, epoch_start_offset: int, is_eligible: bool) -> bool:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import PartitionImage
 from millstream.broker.partition import isr as rules
+from millstream.broker.partition.high_watermark import committed_end
 from millstream.broker.partition.isr import UNKNOWN_BROKER_EPOCH, FollowerProgress, FollowerSession
 from millstream.broker.partition.min_isr import is_under_min_isr
 from millstream.broker.partition.offset_waiters import OffsetWaiters, Waiter
@@ -191,7 +192,7 @@ class LeaderRole:
     def advance_high_watermark(self) -> bool:
         if self.under_min_isr:
             return False
-        return self.committed.advance(rules.committed_end(self.durable_end_offset, self._counted))
+        return self.committed.advance(committed_end(self.durable_end_offset, self._counted))
 
     def when_log_end_committed(self, waiter: Waiter, deadline_ms: int) -> None:
         """Run `waiter` when the high watermark reaches the present end of the log.

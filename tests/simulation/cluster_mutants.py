@@ -28,7 +28,7 @@ from millstream.broker.metadata_log import ready_loop
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.network import Listener
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.partition import Partition, isr, truncation
+from millstream.broker.partition import Partition, isr, leader, truncation
 from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.replication.fetcher import Fetcher
 from millstream.broker.replication.followed import Followed
@@ -87,14 +87,14 @@ def high_watermark_without_followers(patch: pytest.MonkeyPatch) -> None:
     def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) -> int:
         return durable_end_offset
 
-    patch.setattr(isr, "committed_end", committed_end)
+    patch.setattr(leader, "committed_end", committed_end)
 
 
 def high_watermark_of_the_fastest_follower(patch: pytest.MonkeyPatch) -> None:
     def committed_end(durable_end_offset: int, counted: Iterable[FollowerProgress]) -> int:
         return min(durable_end_offset, max([follower.end_offset for follower in counted], default=durable_end_offset))
 
-    patch.setattr(isr, "committed_end", committed_end)
+    patch.setattr(leader, "committed_end", committed_end)
 
 
 def followers_of_a_new_leader_acknowledge_unsynced_records(patch: pytest.MonkeyPatch) -> None:

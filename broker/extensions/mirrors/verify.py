@@ -227,7 +227,8 @@ class Verifier:
             )
         produced = ProducedCopies(target.log)
         match = produced.match if self._is_outgoing else has_same_content
-        # Measuring the copy's size means reading it, so do that only if it has deleted records that are to be compared.
+        # If the first records to compare are missing in the target, its size shows whether `retention.bytes` explains
+        # that. Measuring the size means reading the log, so it is only done in this case.
         is_cut = any(each.target.start < target.start for each in stretches)
         bytes_max = sys.maxsize if choose is None else SAMPLE_BYTES_MAX
         cleanup = self._cleanup(one[0], lambda size_bytes: is_cut and target.log.has_bytes(min(size_bytes, bytes_max)))

@@ -43,11 +43,11 @@ class Encoded(NamedTuple):
 class _Format(NamedTuple):
     """How the values of one schema are written.
 
-    `write` returns `place` and `data` of an `Encoded`, or raises ValueError. `is_for_text`: the schema accepts a plain
-    string as a value.
+    `write` returns the indexes of the Protobuf message type, which are empty for other formats, and the encoded value.
+    It raises ValueError. `is_for_text`: the schema accepts a plain string as a value.
 
-    `keeps_type` gets the `parsed` of another schema, and a value that fits both schemas. It returns whether both write
-    the value as the same type."""
+    `keeps_type` gets another parsed schema, and a value that fits both schemas. It returns whether both write the value
+    as the same type."""
 
     write: Callable[[Any], tuple[bytes, bytes]]
     is_for_text: bool = False

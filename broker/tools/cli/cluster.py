@@ -283,7 +283,7 @@ def _node_settings(settings: list[str] | None, setup: str | None) -> dict[str, s
 
     Only the environment variables about the set-up file are used: the others would describe a single node."""
     from millstream.broker.config.node_settings import SETUP_FILE, SETUP_KEYS
-    from millstream.broker.config.sources import variable_of_key
+    from millstream.broker.config.startup_sources import variable_of_key
 
     found = {key: value for key in SETUP_KEYS if (value := os.environ.get(variable_of_key(key)))}
     return found | parse_settings(settings or [], option="--set") | ({} if setup is None else {SETUP_FILE: setup})

@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from millstream.broker.config import ConfigError, clients_need_login, load_config
 from millstream.broker.config.image_environment import cluster_id_of, settings_of_image, without_own_variables
 from millstream.broker.config.properties import read_properties_file, unescape_variable
-from millstream.broker.config.sources import settings_from_arguments, variables_by_key
+from millstream.broker.config.startup_sources import settings_from_arguments, variables_by_key
 from millstream.broker.tools.cli.app import USAGE_ERROR, run
 from millstream.broker.tools.cli.output import say
 from millstream.broker.tools.cli.serve import IMAGE_VARIABLE, ServeOptions, parse_simple_arguments

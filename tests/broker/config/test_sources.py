@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from millstream.broker.config import BROKER_DEFINITIONS, ConfigError, load_config
-from millstream.broker.config.sources import key_of_variable, variable_of_key
+from millstream.broker.config.startup_sources import key_of_variable, variable_of_key
 from millstream.broker.config.text_files import FILE_BYTES_MAX
 
 SASL = ["sasl.enabled.mechanisms=SCRAM-SHA-256"]

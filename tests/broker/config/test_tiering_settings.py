@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.config import BrokerConfig, ConfigError, validate_topic_configs
-from millstream.broker.config.sources import variables_by_key
+from millstream.broker.config.startup_sources import variables_by_key
 from millstream.protocol.errors import KafkaError
 
 ENABLED = {"remote.log.storage.system.enable": "true", "rsm.config.url": "s3://bucket/folder"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from millstream.broker.partition import isr
+from millstream.broker.partition.high_watermark import committed_end
 from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.min_isr import is_under_min_isr
 
@@ -26,7 +27,7 @@ def at(end_offset: int, *, caught_up_ms: int = 0) -> FollowerProgress:
     ],
 )
 def test_committed_end_is_the_lowest_end_offset(durable: int, followers: list[int], expected: int) -> None:
-    assert isr.committed_end(durable, [at(end) for end in followers]) == expected
+    assert committed_end(durable, [at(end) for end in followers]) == expected
 
 
 @pytest.mark.parametrize(
