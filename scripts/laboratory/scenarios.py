@@ -33,7 +33,8 @@ COMPARISONS = (("durable", "kafka"), ("os", "kafka"), ("durable", "kafka-durable
 class Scenario:
     """`metric` is the main one of the figures that `load` returns.
 
-    `writes_much`: a turn writes hundreds of megabytes, so the free memory is prepared for it (free_memory.py)."""
+    `writes_much`: a turn writes hundreds of megabytes, so the free memory is prepared for it (free_memory.py).
+    `round_factor` multiplies the number of rounds, for loads whose rounds differ the most."""
 
     name: str
     title: str
@@ -44,6 +45,7 @@ class Scenario:
     warms_up: bool = True
     needs_java: bool = False
     writes_much: bool = False
+    round_factor: int = 1
 
 
 _ALL = ("durable", "os", "kafka", "kafka-durable", "baseline")
@@ -56,9 +58,12 @@ SCENARIOS = (
     Scenario("memory", "resident memory of that node", loads.stay_idle, "resident_mb", _ALL[::2], warms_up=False),
     Scenario(
         "equal", "one record of 256 B per request, 128 connections",
-        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL[:4],
+        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL[:4], round_factor=3,
     ),
-    Scenario("event", "one event per request, 128 connections", partial(_events, concurrency=128), sides=_ALL),
+    Scenario(
+        "event", "one event per request, 128 connections",
+        partial(_events, concurrency=128), sides=_ALL, round_factor=3,
+    ),
     Scenario(
         "batches", "8 partitions × 40 events per request",
         partial(_eight, records_per_request=40), sides=_ALL, writes_much=True,

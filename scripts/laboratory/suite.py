@@ -101,7 +101,7 @@ class Suite:
             turn_s = WARM_UP_TURN_S * scenario.nodes
             warm_up(partial(take_turn, "kafka", "warm-up", turn_s), WARM_UP_LIMIT_S * scenario.nodes)
         rounds: Rounds = {side: [] for side in sides}
-        for number in range(self.rounds):
+        for number in range(self.rounds * scenario.round_factor):
             for side in reversed(sides) if number % 2 else sides:
                 rounds[side].append(take_turn(side, f"round {number + 1}"))
         return rounds
