@@ -33,9 +33,12 @@ UNSYNCED_BYTES_MAX = 64 * 1024 * 1024
 # event-loop iterations.
 DELAYED_ENTRIES_MIN = 8
 COMMIT_DELAYS_MAX = 3
-# A commit of at least this size is not delayed, and may run on another core. Copying its bytes costs more than starting
-# the commit.
+# A commit of at least this size is not delayed. Copying its bytes costs more than starting the commit.
 LARGE_COMMIT_BYTES_MIN = 256 * 1024
+# An event-loop iteration that appends this much, about ten single records, shows that the loop needs its whole core.
+# The committer may then run on any core, for this many iterations.
+BUSY_BYTES_MIN = 4 * 1024
+BUSY_ITERATIONS = 16
 
 # The most threads that `EarlySyncs` starts to sync segments in parallel, in addition to the committer's thread.
 SYNC_THREADS = 8
@@ -102,9 +105,11 @@ class Committer:
         self._end_of_iteration = end_of_iteration
         self._worker = worker or WorkerThread("journal-committer")
         self._wake_worker = self._worker.wake
-        self._wake_for_large = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
+        self._wake_anywhere = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
         # Size of the entries that were appended since the last `wake`.
         self._new_bytes = 0
+        # For how many more iterations the event loop counts as busy, see BUSY_BYTES_MIN.
+        self._busy_iterations = 0
         # For how many event-loop iterations the next commit has been delayed. None if no commit is being delayed.
         self._delays: int | None = None
         # None in a simulation, which has no threads.
@@ -163,10 +168,12 @@ class Committer:
 
         A commit costs as much processor time as many small requests, so fewer, larger commits raise the throughput."""
         new_bytes, self._new_bytes = self._new_bytes, 0
-        if new_bytes >= LARGE_COMMIT_BYTES_MIN:
-            self._wake_for_large()
-        elif len(self._waiting) < DELAYED_ENTRIES_MIN:
-            self._wake_worker()
+        if new_bytes >= BUSY_BYTES_MIN:
+            self._busy_iterations = BUSY_ITERATIONS
+        elif self._busy_iterations:
+            self._busy_iterations -= 1
+        if new_bytes >= LARGE_COMMIT_BYTES_MIN or len(self._waiting) < DELAYED_ENTRIES_MIN:
+            self._begin_commit()
         elif self._delays is None:
             self._delays = 0
             self._loop.call_soon(self._wake_or_delay)
@@ -178,7 +185,10 @@ class Committer:
             self._loop.call_soon(self._wake_or_delay)
         else:
             self._delays = None
-            self._wake_worker()
+            self._begin_commit()
+
+    def _begin_commit(self) -> None:
+        (self._wake_anywhere if self._busy_iterations else self._wake_worker)()
 
     def after_all(self, on_durable: OnDurable) -> None:
         if self._waiting:
@@ -210,7 +220,7 @@ class Committer:
         if self.has_failed:
             return
         self.has_failed = True
-        self._wake_worker = self._wake_for_large = _no_wake
+        self._wake_worker = self._wake_anywhere = _no_wake
         self._waiting.clear()
         for caught_up in self._catch_up_waits:
             if not caught_up.done():

@@ -1,6 +1,6 @@
 """Settings that the images of Apache, Confluent and Bitnami derive from environment variables of their own.
 
-Most variables name a setting of Kafka (sources.py). The start scripts of these images read some more:
+Most variables name a setting of Kafka (startup_sources.py). The start scripts of these images read some more:
 
 | variable | meaning |
 |---|---|

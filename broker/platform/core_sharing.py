@@ -47,7 +47,7 @@ class FollowingThread(WorkerThread):
     def wake_on_any_core(self) -> None:
         """Wake the thread, and let it run on any core.
 
-        Use it for work that mostly runs without the GIL, and so in parallel with the event loop."""
+        Use it while the event loop needs its whole core. The thread's system calls then run in parallel with it."""
         self._wake_on(_ANY_CORE)
 
     def _wake_on(self, core: int) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import os
+import sys
 import threading
 from collections.abc import Callable
 from functools import partial
@@ -12,6 +14,8 @@ import pytest
 from simulation import SimulatedFilesystem
 
 from millstream.broker.durability import (
+    BUSY_BYTES_MIN,
+    BUSY_ITERATIONS,
     DELAYED_ENTRIES_MIN,
     LARGE_COMMIT_BYTES_MIN,
     Committer,
@@ -19,6 +23,7 @@ from millstream.broker.durability import (
     PageCache,
 )
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.platform.core_sharing import FollowingThread
 from millstream.broker.platform.platform import WorkerThread
 from millstream.wal import Journal, StorageError, SyncFailed
 
@@ -61,6 +66,27 @@ def test_large_commit_begins_before_the_next_iteration() -> None:
         committer.stop()
 
     asyncio.run(scenario())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="other systems do not let a thread choose its core")
+def test_committer_may_use_any_core_only_while_the_event_loop_is_busy() -> None:
+    async def scenario() -> list[int]:
+        disk, loop, worker = SimulatedFilesystem(), asyncio.get_running_loop(), FollowingThread("test")
+        disk.make_directory("journal")
+        journal, end_of_iteration = Journal.open(disk, "journal"), EndOfIteration(loop)
+        committer = Committer(journal, loop=loop, end_of_iteration=end_of_iteration, on_failure=print, worker=worker)
+        committer.start()
+        core_counts = []
+        for size_bytes in (1, BUSY_BYTES_MIN, *[1] * BUSY_ITERATIONS):
+            is_durable = asyncio.Event()
+            committer.append(1, [bytes(size_bytes)], is_durable.set)
+            committer.wake()
+            await is_durable.wait()
+            core_counts.append(len(os.sched_getaffinity(worker._thread.native_id)))
+        committer.stop()
+        return core_counts
+
+    assert asyncio.run(scenario()) == [1, *[len(os.sched_getaffinity(0))] * BUSY_ITERATIONS, 1]
 
 
 def test_one_commit_serves_the_requests_of_several_iterations() -> None:
