@@ -19,6 +19,7 @@ from collections.abc import Iterable
 from enum import StrEnum
 
 from millstream.broker.coordination import Reply, TimerKey
+from millstream.broker.groups.classic.generations import check_generation
 from millstream.broker.groups.classic.member import CONSUMER_PROTOCOL_TYPE, Member, Protocols, subscribed_topics
 from millstream.broker.groups.records import GroupDecision, GroupLogRecord, GroupRecord
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -152,10 +153,6 @@ class ClassicGroup:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{self.group_id} has no member {member_id!r}")
         return member
 
-    def check_generation(self, generation_id: int) -> None:
-        if generation_id != self.generation_id:
-            raise KafkaError(ErrorCode.ILLEGAL_GENERATION, f"{self.group_id} is at generation {self.generation_id}")
-
     # --- committed offsets and administration, see `groups.group.Group` ------------------------------------------
 
     @property
@@ -177,7 +174,7 @@ class ClassicGroup:
         if generation_id < 0 and not request.member_id and request.group_instance_id is None:
             raise KafkaError(ErrorCode.UNKNOWN_MEMBER_ID, f"{self.group_id} has members, and only they may commit")
         member = self.check_member(request.member_id, request.group_instance_id)
-        self.check_generation(generation_id)
+        check_generation(self, generation_id)
         if self.state is GroupState.COMPLETING_REBALANCE:
             # The member has joined the new generation, but commits offsets of the old one. It must sync first.
             raise KafkaError(ErrorCode.REBALANCE_IN_PROGRESS, "the group is waiting for its assignment")
@@ -188,7 +185,7 @@ class ClassicGroup:
         if generation_id < 0 and not request.member_id and request.group_instance_id is None:
             return  # TxnOffsetCommit before v3 does not name the member
         self.check_member(request.member_id, request.group_instance_id)
-        self.check_generation(generation_id)
+        check_generation(self, generation_id)
 
     def check_fetch(self, member_id: str | None, member_epoch: int) -> None:
         """Accept every OffsetFetch request: anybody may read the offsets of a classic group."""
