@@ -38,8 +38,8 @@ from millstream.wal.segment_file import (
 Sync = Callable[[], None]
 
 
-# An optional entry (see `enqueue_reference`) may be acknowledged before it is written to the journal. This is the
-# maximum number of entries in that state.
+# An optional entry (see `enqueue_reference`) may be acknowledged before it is written to the journal. Once this
+# many entries are queued, a commit writes them.
 _OPTIONAL_ENTRIES_MAX = 32
 
 # Trimmed segments above this many times `segment_bytes` (they hold one huge commit) are deleted, not kept as spares.

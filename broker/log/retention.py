@@ -9,8 +9,7 @@ deleted. Expired remote segments are deleted by `extensions/tiering`.
 
 The files stay until a checkpoint has made the new log start offset durable. Otherwise a crash could restore some of
 them and leave a gap. The node runs a checkpoint for these logs directly after the retention check. The files are then
-renamed
-to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
+renamed to `.deleted`, and a worker thread removes them after `file.delete.delay.ms`.
 """
 
 from __future__ import annotations

@@ -43,7 +43,8 @@ from millstream.protocol.records import (
 )
 from millstream.wal import CorruptionError, StorageError
 
-# The most that one call of `SegmentCheck.step` checks, so that it holds the GIL only briefly.
+# One call of `SegmentCheck.step` begins no further batch after this many bytes or batches, so that it holds the GIL
+# only briefly. A larger batch is still checked in one call.
 STEP_BYTES = 256 * 1024
 STEP_BATCHES = 128
 # The unit in which a disk loses data.
@@ -196,7 +197,7 @@ class SegmentCheck:
     def _doubt_last_batch(self) -> None:
         """Start a damaged range at the current position, or at the previous batch if that follows an offset gap.
 
-        The checksum does not cover the base offset, so a gap may mean that this batch's base offset is damaged."""
+        The checksum does not cover the base offset, so a gap may mean that the batch after it has a damaged one."""
         if self._after_gap is not None:
             self._damaged_from, self._next_offset, _ = self._after_gap
             self._after_gap = None

@@ -7,6 +7,7 @@ Start:
 4. Register as a broker. When the metadata image contains the registration, open the partitions, start leading or
    following them, and load group coordinators.
 5. Accept clients. Before that, the nodes of `serve --processes` wait for each other, and any set-up file is applied.
+   Both waits have a time limit.
 
 Stop:
 1. Move leadership to other brokers.
@@ -439,7 +440,8 @@ class Node:
         self._partitions.fail_all(reason)
         is_registered = self._dynamic_config.static.is_broker and not self._state.waits_for_controller
         if self._metadata_services.lifecycle.has_other_brokers or not is_registered:
-            # Stop this node, because its metadata image is no longer updated. Any other brokers then take over.
+            # Stop this node, so that any other brokers take over. If it is the metadata log that failed, this node's
+            # metadata image is no longer updated either.
             self._fail(reason)
 
     def _write_refused(self, partition: Partition, error: Exception) -> None:

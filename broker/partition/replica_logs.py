@@ -116,7 +116,7 @@ class ReplicaLogs:
         """Whether this replica is a follower that had a directory on this node before.
 
         Its new directory is only created once a durable journal entry has that directory's id. After a crash, the node
-        can then distinguish it from an old directory that an operator has restored. A leader does not wait."""
+        can then distinguish it from a damaged directory that an operator has restored. A leader does not wait."""
         follows = assigned.leader != self._node_id and len(assigned.replicas) > 1
         is_offline = (topic.name, assigned.partition) in self._logs.offline
         return follows and not is_offline and self._logs.had_directory((topic.topic_id, assigned.partition))

@@ -3,7 +3,8 @@
     <data>/.reserve     a file without content that occupies the space
 
 On a full disk, the node shrinks this file to get free space. From then on, it refuses the records of clients, which
-would use up that space at once. It accepts them again when the disk has room for twice the whole reserve.
+would use up that space at once. It accepts them again when the file can grow back to its full size and still leave
+that much space free.
 """
 
 from __future__ import annotations

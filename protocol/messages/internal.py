@@ -69,7 +69,8 @@ class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2))
     directory_id: Uuid = field()
     host: String = ""
     port: Uint16 = 0
-    # True if the node is configured as a voter but starts with an empty disk.
+    # True if the node is configured as a voter, began with an empty disk, and still waits to become a voter. It stays
+    # true across restarts.
     begins_as_voter: Boolean = field(since=1, default=False)
     # The id of the asking process, as in RaftMessagesResponse. Zero if the node's version does not send it.
     incarnation_id: Uuid = field(since=2)
