@@ -87,6 +87,8 @@ SCENARIOS = (
         "p99_us", _ALL[:3],
     ),
     Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s", writes_much=True),
-    Scenario("cluster", "three nodes, 1 KB events, acks=all, with consumers", loads.replicate, nodes=3, writes_much=True),
+    Scenario(
+        "cluster", "three nodes, 1 KB events, acks=all, with consumers", loads.replicate, nodes=3, writes_much=True,
+    ),
     Scenario("failover", "pause of writers after `kill -9` of the leader", fail_over, "gap_s", nodes=3, warms_up=False),
 )  # fmt: skip
