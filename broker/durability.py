@@ -36,7 +36,7 @@ COMMIT_DELAYS_MAX = 3
 # A commit of at least this size is not delayed. Copying its bytes costs more than starting the commit.
 LARGE_COMMIT_BYTES_MIN = 256 * 1024
 # An event-loop iteration that appends this much, about ten single records, shows that the loop needs its whole core.
-# The committer may then run on any core, for this many iterations.
+# The committer may then run on any core, until this many iterations have appended less.
 BUSY_BYTES_MIN = 4 * 1024
 BUSY_ITERATIONS = 16
 
@@ -108,7 +108,7 @@ class Committer:
         self._wake_anywhere = worker.wake_on_any_core if isinstance(worker, FollowingThread) else self._wake_worker
         # Size of the entries that were appended since the last `wake`.
         self._new_bytes = 0
-        # For how many more iterations the event loop counts as busy, see BUSY_BYTES_MIN.
+        # For how many more iterations with appends the event loop counts as busy, see BUSY_BYTES_MIN.
         self._busy_iterations = 0
         # For how many event-loop iterations the next commit has been delayed. None if no commit is being delayed.
         self._delays: int | None = None
@@ -161,7 +161,7 @@ class Committer:
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         self.append(kind, [payload], on_durable)
-        self._wake_worker()
+        self._begin_commit()
 
     def wake(self) -> None:
         """Commit soon: when the loop has no more requests to handle, and after a few iterations at the latest.
@@ -205,7 +205,7 @@ class Committer:
         caught_up: asyncio.Future[None] = self._loop.create_future()
         self._catch_up_waits[caught_up] = None
         self._waiting.append((self._waiting[-1][0], lambda: _complete(caught_up)))
-        self._wake_worker()
+        self._begin_commit()
         try:
             await caught_up
         finally:

@@ -1,6 +1,6 @@
 """The active controller: decides on changes of the cluster's metadata.
 
-The rules (topics, placement, configs, broker_registry, producer_ids) are pure functions. They get an image and a
+The rules, such as those in create_topics.py and broker_registry.py, are pure functions. They get an image and a
 request, and return records and results. `Controller` proposes the records and returns when they have been applied.
 """
 

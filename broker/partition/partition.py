@@ -492,7 +492,9 @@ class Partition:
 
     def end_offset(self, isolation: IsolationLevel) -> int:
         """The end of the log as a consumer sees it, exclusive."""
-        return readable_end(isolation, self.high_watermark, self.last_stable_offset)
+        if isolation is IsolationLevel.READ_COMMITTED:
+            return self.last_stable_offset
+        return self.high_watermark
 
     def read(
         self,

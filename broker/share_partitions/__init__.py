@@ -2,6 +2,7 @@
 
     manager.py          ShareFetch and ShareAcknowledge
     record_locks.py     the rules: which member gets which records, how long, and what becomes of them
+    delivery_limit.py   when a record that keeps coming back is given up
     share_partition.py  one partition as one group reads it: applies the rules, and stores the results
     delivery_delays.py  jobs that are not due yet: reads when they are (due_times.py), and waits (delayed_records.py)
     dead_letters.py     records that a group gives up: writes them to its dead letter queue (dead_letter_queues.py)
