@@ -44,7 +44,7 @@ def main(
         str, typer.Option(metavar="PYTHON", help="Also measure the Millstream that this Python has installed.")
     ] = "",
     rounds: Annotated[
-        int, typer.Option(min=1, help="How often each side gets each load; single records 3 × as often.")
+        int, typer.Option(min=1, help="How often each side gets each load; `event` 3 × as often.")
     ] = 3,
     seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured.")] = 3,
     list_only: Annotated[bool, typer.Option("--list", help="List the scenarios, and exit.")] = False,

@@ -85,7 +85,7 @@ def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:
 def _machine(stored: Stored) -> str:
     return (
         "\nMeasured on {date} with commit {commit}, in {rounds} rounds of {duration_s:g} seconds, and three times as "
-        "many for single records: {cores} cores ({cpu}), {memory_gb} GB, {system}, {filesystem}, Python {python} with "
+        "many for `event`: {cores} cores ({cpu}), {memory_gb} GB, {system}, {filesystem}, Python {python} with "
         "parsers that are {parsers}, Apache Kafka {kafka}, Java {java}.\n"
     ).format(**stored["about"])
 

@@ -58,7 +58,7 @@ SCENARIOS = (
     Scenario("memory", "resident memory of that node", loads.stay_idle, "resident_mb", _ALL[::2], warms_up=False),
     Scenario(
         "equal", "one record of 256 B per request, 128 connections",
-        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL[:4], round_factor=3,
+        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL[:4],
     ),
     Scenario(
         "event", "one event per request, 128 connections",
