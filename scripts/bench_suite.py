@@ -43,9 +43,7 @@ def main(
     baseline: Annotated[
         str, typer.Option(metavar="PYTHON", help="Also measure the Millstream that this Python has installed.")
     ] = "",
-    rounds: Annotated[
-        int, typer.Option(min=1, help="How often each side gets each load; `event` 3 × as often.")
-    ] = 3,
+    rounds: Annotated[int, typer.Option(min=1, help="How often each side gets each load; `event` 3 × as often.")] = 3,
     seconds: Annotated[int, typer.Option(min=2, help="How long a load is measured.")] = 3,
     list_only: Annotated[bool, typer.Option("--list", help="List the scenarios, and exit.")] = False,
     write: Annotated[bool, typer.Option("--write/--no-write", help="Save the results, and update the pages.")] = True,
