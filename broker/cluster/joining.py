@@ -38,7 +38,7 @@ VERSION = 2
 TIMEOUT_MS = 2_000.0
 # How long a voter waits for a leader to connect to it. After that, it sends join requests to the controllers.
 LEADER_WAIT_S = 5.0
-# The pause between two join requests. If a request was accepted, the leader's first message can arrive in this time.
+# The pause between two join requests. After an accepted request, it gives the leader time to contact this node.
 PAUSE_S = 0.5
 # A node that is still not a voter after this many accepted join requests stops asking to become one. Normally two
 # requests are enough for a voter with a new disk, and the metadata log shows the result a moment later.

@@ -21,8 +21,8 @@ from millstream.broker.security import (
 P = ParamSpec("P")
 T = TypeVar("T")
 
-# The longest validity of a login: a hundred years. Java's clients convert the time to nanoseconds, and fail if these
-# overflow.
+# The longest validity of a login: a hundred years. Java's clients convert it to nanoseconds, and fail if that number
+# overflows.
 SESSION_MS_MAX = 100 * 365 * 24 * 3_600_000
 
 

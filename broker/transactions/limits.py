@@ -33,7 +33,7 @@ class CountedTransactions(Protocol):
 
 
 class TransactionLimits:
-    """Enforces the limits on transactional ids, and on the partitions of open transactions.
+    """Enforces the limits on transactional ids, and on the timeouts and partitions of transactions.
 
     `counted` returns the transactional ids of this broker."""
 
