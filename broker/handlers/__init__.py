@@ -19,12 +19,12 @@ from importlib import import_module
 from inspect import getdoc
 from types import ModuleType
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.calls import Handle, LazyHandler, answer, for_logged_in, forwarded
 from millstream.broker.handlers import api_versions, forward
 from millstream.broker.handlers.produce import one_batch
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext, internal_session
-from millstream.broker.services import Services
-from millstream.broker.services.calls import Handle, LazyHandler, answer, for_logged_in, forwarded
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.messages import RESPONSES

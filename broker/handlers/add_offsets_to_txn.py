@@ -7,11 +7,11 @@ is flexible, v4 may return TRANSACTION_ABORTABLE (KIP-890).
 from __future__ import annotations
 
 from millstream.broker.coordination import TransactionalProducer
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.broker.transactions import V1
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import AddOffsetsToTxnRequest, AddOffsetsToTxnResponse

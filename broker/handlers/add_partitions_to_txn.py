@@ -12,10 +12,10 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, require
 from millstream.broker.transactions import V1, V2
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.config.alterations import Changes, replace_all
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.config_resources import Kind, alter_each
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
-from millstream.broker.services.config_resources import Kind, alter_each
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.configs import (
     AlterConfigsRequest,

@@ -9,11 +9,11 @@ from collections.abc import Iterable
 
 from millstream.broker.controller import Reassignment
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.calls import within
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.calls import within
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.replicas import (
     AlterPartitionReassignmentsRequest,

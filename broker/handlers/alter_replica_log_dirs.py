@@ -13,10 +13,10 @@ Unlike Kafka:
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.replicas import (
     AlterReplicaLogDirPartitionResult,

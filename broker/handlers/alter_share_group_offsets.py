@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP, READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, require
-from millstream.broker.services.share_groups import share_groups
 from millstream.broker.share_coordinator import NO_START_OFFSET
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError

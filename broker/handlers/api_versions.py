@@ -17,10 +17,10 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, finalized
 from millstream.broker.network import NODE_SOFTWARE, Api
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import (

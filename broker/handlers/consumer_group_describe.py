@@ -6,10 +6,10 @@ v1 adds the type of each member (KIP-1099). DescribeGroups describes the groups 
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
 from millstream.broker.handlers.consumer_group_heartbeat import check_enabled
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.messages.consumer_groups import (
     ConsumerGroupDescribeRequest,
     ConsumerGroupDescribeResponse,

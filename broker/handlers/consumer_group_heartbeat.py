@@ -17,11 +17,11 @@ from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.records import CONSUMER_PROTOCOL
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.metadata import GROUP_VERSION, finalized
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import (
     ConsumerGroupHeartbeatRequest,

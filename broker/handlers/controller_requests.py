@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.calls import within
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.calls import within
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import UnregisterBrokerRequest, UnregisterBrokerResponse
 from millstream.protocol.messages.delegation_tokens import (

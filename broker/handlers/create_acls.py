@@ -8,6 +8,8 @@ entry.
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.handlers.describe_acls import NO_AUTHORIZER
 from millstream.broker.request import RequestContext
 from millstream.broker.security import (
@@ -20,8 +22,6 @@ from millstream.broker.security import (
     Resource,
     host_problem,
 )
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.acls import AclCreation, AclCreationResult, CreateAclsRequest, CreateAclsResponse
 

@@ -5,10 +5,10 @@ v3 can create tokens for other users (KIP-373), which needs the permission CREAT
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource, token_hmac
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.delegation_tokens import CreateDelegationTokenRequest, CreateDelegationTokenResponse
 

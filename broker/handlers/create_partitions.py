@@ -12,12 +12,12 @@ from operator import attrgetter
 
 from millstream.broker.controller import NewPartitions, TopicResult, check_topic_count, partitions_added, refuse_all
 from millstream.broker.event_loop.slices import collect
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import split
+from millstream.broker.handler_support.calls import within
+from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import split
-from millstream.broker.services.calls import within
-from millstream.broker.services.mutation_quota import Mutations
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.topics import (
     CreatePartitionsRequest,

@@ -25,12 +25,12 @@ from millstream.broker.controller import (
     requested_partitions,
 )
 from millstream.broker.event_loop.slices import Steps, collect
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, split
+from millstream.broker.handler_support.calls import within
+from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, split
-from millstream.broker.services.calls import within
-from millstream.broker.services.mutation_quota import Mutations
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (
     CreatableTopic,

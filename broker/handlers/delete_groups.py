@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import split
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DELETE_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import split
 from millstream.protocol.messages.groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 
 

@@ -11,12 +11,12 @@ import asyncio
 from collections.abc import Sequence
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.metadata import is_internal
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.locating import find_by_name
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (
     DeleteRecordsPartition,

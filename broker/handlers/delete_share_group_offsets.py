@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DELETE_GROUP, READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, require
-from millstream.broker.services.share_groups import share_groups
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 

@@ -13,13 +13,13 @@ from typing import TypeVar
 
 from millstream.broker.controller import TopicResult
 from millstream.broker.event_loop.slices import Steps, collect
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
+from millstream.broker.handler_support.calls import within
+from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.metadata import TopicImage
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
-from millstream.broker.services.calls import within
-from millstream.broker.services.mutation_quota import Mutations
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (
     DeletableTopicResult,

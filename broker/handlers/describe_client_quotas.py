@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 
 from millstream.broker.controller import ENTITY_TYPES, QuotaFilter, entity_parts
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DEFAULT, Operation, Permission, QuotaEntity, Resource, canonical_host
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.quotas import (
     ComponentData,

@@ -11,12 +11,12 @@ Unlike Kafka:
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import authorized_cluster_operations, is_allowed, require
 from millstream.broker.health.findings import HEALTH_TAG, NODE, Finding, encode_findings
 from millstream.broker.metadata import with_machine
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import authorized_cluster_operations, is_allowed, require
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import (
     DescribeClusterBroker,
@@ -74,7 +74,7 @@ def _wrong_endpoint_type(request: DescribeClusterRequest, mismatch: str) -> Desc
 
 async def _findings(services: Services, context: RequestContext, scope: bytes) -> list[Finding]:
     # Imported late: the usual request does not need it.
-    from millstream.broker.services.cluster_health import everything_wrong, visible_to
+    from millstream.broker.handler_support.cluster_health import everything_wrong, visible_to
 
     if scope == NODE:
         findings = await services.health.findings()

@@ -10,10 +10,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Protocol, TypeVar
 
 from millstream.broker.event_loop.slices import Steps, collect
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import authorized_operations, is_allowed, split
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import authorized_operations, is_allowed, split
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import groups as messages
 

@@ -8,11 +8,11 @@ directories.
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.platform.data_directory import disk_space
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.messages.replicas import (
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,

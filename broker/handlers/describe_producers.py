@@ -6,11 +6,11 @@ A follower answers with its own state, so that operators can compare the replica
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.transaction_states import (
     DescribeProducersRequest,

@@ -8,12 +8,12 @@ v1 adds the times when each replica last fetched and was last caught up (KIP-836
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.health.quorum import second_processes_field, unreadable_field
 from millstream.broker.metadata.topic_names import CLUSTER_METADATA
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.quorum import (
     DescribeQuorumRequest,

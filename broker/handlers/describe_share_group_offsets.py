@@ -17,14 +17,14 @@ from typing import TypeAlias
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, PAUSE
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.share.share_states import GroupShareStates
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, is_allowed, require
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS, end_offsets
+from millstream.broker.handler_support.other_nodes import ask_node
+from millstream.broker.handler_support.share_groups import refusal, share_groups, share_partitions
 from millstream.broker.metadata import NO_LEADER, RESOURCE_GROUP
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, DESCRIBE_CLUSTER, DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, is_allowed, require
-from millstream.broker.services.end_offsets import TIMEOUT_MS, end_offsets
-from millstream.broker.services.other_nodes import ask_node
-from millstream.broker.services.share_groups import refusal, share_groups, share_partitions
 from millstream.broker.share_coordinator import NO_START_OFFSET, ShareSummary
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.log_reader import EARLIEST

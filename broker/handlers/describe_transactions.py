@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import asyncio
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, DESCRIBE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transaction_states import (
     DescribeTransactionsRequest,

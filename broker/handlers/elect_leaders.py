@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.calls import within
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
-from millstream.broker.services.calls import within
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.replicas import (
     ElectLeadersRequest,

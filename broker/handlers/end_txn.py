@@ -14,10 +14,10 @@ Unlike Kafka:
 from __future__ import annotations
 
 from millstream.broker.coordination import TransactionalProducer
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transactions import EndTxnRequest, EndTxnResponse
 

@@ -44,13 +44,13 @@ from millstream.broker.fetching import (
     RemoteFetch,
     replica_selector,
 )
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
 from millstream.broker.partition import IsolationLevel, Partition
 from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, require
-from millstream.broker.services.locating import find_by_id, find_by_name
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
     FetchableTopicResponse,

@@ -15,11 +15,11 @@ from collections.abc import Sequence
 
 from millstream.broker.coordination import partition_for
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import split
 from millstream.broker.metadata import CONSUMER_OFFSETS, NO_LEADER, SHARE_GROUP_STATE, TRANSACTION_STATE
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, CLUSTER_NAME, DESCRIBE_GROUP, DESCRIBE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import split
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.calls import answer
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import CLUSTER_ACTION
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.calls import answer
 from millstream.protocol import ApiKey, decode, encode
 from millstream.protocol.errors import ErrorCode, ProtocolError
 from millstream.protocol.messages.internal import ForwardRequest, ForwardResponse

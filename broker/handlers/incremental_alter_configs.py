@@ -26,10 +26,10 @@ from functools import partial
 from millstream.broker.config.alterations import Alteration, Changes, apply_alterations
 from millstream.broker.config.logger_levels import alter_loggers, check_logger_alterations
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.calls import forwarded
+from millstream.broker.handler_support.config_resources import Kind, alter_each
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
-from millstream.broker.services.calls import forwarded
-from millstream.broker.services.config_resources import Kind, alter_each
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages.configs import (
     AlterConfigsResource,

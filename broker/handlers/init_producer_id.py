@@ -13,10 +13,10 @@ Unlike Kafka:
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require, require_for_any
 from millstream.broker.request import RequestContext
 from millstream.broker.security import WRITE_TRANSACTIONAL_ID, Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import require, require_for_any
 from millstream.broker.transactions import NO_PRODUCER_EPOCH, NO_PRODUCER_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.transactions import InitProducerIdRequest, InitProducerIdResponse

@@ -7,10 +7,10 @@ for joining (KIP-800), v9 lets a returning static leader skip the assignment (KI
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
 from millstream.protocol.messages.groups import JoinGroupRequest, JoinGroupResponse
 
 REBALANCE_TIMEOUT_MIN_VERSION = 1

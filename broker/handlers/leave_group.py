@@ -6,10 +6,10 @@ id (KIP-345), v4 is flexible, v5 adds the reason (KIP-800).
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.messages.groups import LeaveGroupRequest, LeaveGroupResponse, MemberIdentity
 
 BATCH_MIN_VERSION = 3

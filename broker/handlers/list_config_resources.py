@@ -6,11 +6,11 @@ v0 only lists client metrics subscriptions, under its old name ListClientMetrics
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.config_resources import KINDS
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.config_resources import KINDS
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.configs import (

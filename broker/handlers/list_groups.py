@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from operator import attrgetter
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import visible
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import visible
 from millstream.protocol.messages.groups import ListGroupsRequest, ListGroupsResponse
 
 LIST_GROUP = Permission(Resource.GROUP, Operation.DESCRIBE, or_on_cluster=Operation.DESCRIBE)

@@ -24,12 +24,12 @@ from collections import Counter
 from dataclasses import astuple
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.locating import find_by_name
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import (
     EARLIEST,

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import PartitionImage, TopicImage
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.messages.replicas import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,

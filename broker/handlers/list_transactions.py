@@ -6,10 +6,10 @@ v1 selects transactions by their duration (KIP-994), v2 ids by a regular express
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed
 from millstream.broker.transactions import TransactionState as State
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transaction_states import (

@@ -8,12 +8,12 @@
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.replication import read_replica as read_batches
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.locating import find_by_id
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (
     CheckLogRequest,

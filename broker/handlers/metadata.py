@@ -20,20 +20,20 @@ from collections.abc import Awaitable, Coroutine, Hashable, Mapping, Sequence
 from typing import Any
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.metadata import MetadataImage, PartitionImage, TopicImage, is_internal, topic_name_problem
-from millstream.broker.metadata.listener_view import ListenerView
-from millstream.broker.request import EncodedResponse, RequestContext
-from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import (
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import (
     authorized_cluster_operations,
     authorized_operations,
     check,
     is_allowed,
     split,
 )
-from millstream.broker.services.all_topics import EncodedTopics, is_large
-from millstream.broker.services.mutation_quota import Mutations
+from millstream.broker.handler_support.all_topics import EncodedTopics, is_large
+from millstream.broker.handler_support.mutation_quota import Mutations
+from millstream.broker.metadata import MetadataImage, PartitionImage, TopicImage, is_internal, topic_name_problem
+from millstream.broker.metadata.listener_view import ListenerView
+from millstream.broker.request import EncodedResponse, RequestContext
+from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, Resource
 from millstream.protocol import sliced_response_encoder
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.metadata import (

@@ -13,10 +13,10 @@ import asyncio
 import msgspec
 
 from millstream.broker.client.mirrors import ChangeTopics, Command, DescribeMirrors
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import (
     MirrorChangeRequest,

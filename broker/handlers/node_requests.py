@@ -20,11 +20,11 @@ import msgspec
 from millstream.broker.cluster import read_directory_state, read_replica_reports, read_unreachable_leaders
 from millstream.broker.controller import Heartbeat, Registration
 from millstream.broker.event_loop.background import shared
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.metadata import RemoteChange, RemoteSegment, machine_in
 from millstream.broker.request import CloseConnection, RequestContext
 from millstream.broker.security import CLUSTER_ACTION
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.controller import (
     AllocateProducerIdsRequest,

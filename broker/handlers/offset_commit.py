@@ -16,10 +16,10 @@ from copy import copy
 from typing import Any, TypeAlias
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP, READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,

@@ -6,10 +6,10 @@ import asyncio
 from collections.abc import Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DELETE_GROUP, READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, require
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,

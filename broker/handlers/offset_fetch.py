@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from operator import attrgetter
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check, visible
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import check, visible
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,

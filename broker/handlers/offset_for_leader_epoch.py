@@ -11,11 +11,11 @@ from __future__ import annotations
 import logging
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.locating import find_by_name
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.offset_for_leader_epoch import (
     EpochEndOffset,

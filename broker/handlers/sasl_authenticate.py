@@ -10,8 +10,8 @@ Unlike Kafka:
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.sasl import SaslAuthenticateRequest, SaslAuthenticateResponse
 

@@ -6,12 +6,12 @@ The response is sent when the results are stored. v2 adds the renewal of locks (
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.share_groups import ShareSender, share_partitions
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.share_groups import ShareSender, share_partitions
 from millstream.protocol.messages.fetch import NodeEndpoint
 from millstream.protocol.messages.share_fetch import (
     AcknowledgedPartition,

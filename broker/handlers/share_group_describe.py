@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
-from millstream.broker.services.share_groups import share_groups
 from millstream.protocol.messages.share_groups import (
     DescribedGroup,
     ShareGroupDescribeRequest,

@@ -7,11 +7,11 @@ Unlike Kafka:
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.share_groups import share_groups
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.share_groups import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 

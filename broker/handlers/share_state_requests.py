@@ -6,10 +6,10 @@ sender lacks CLUSTER_ACTION, each partition of the request gets CLUSTER_AUTHORIZ
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.broker.share_coordinator import ShareCoordinator
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import KafkaError

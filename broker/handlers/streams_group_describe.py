@@ -10,10 +10,10 @@ Not implemented:
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.handlers.streams_group_heartbeat import check_enabled
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.messages.streams_groups import (
     DescribedGroup,
     StreamsGroupDescribeRequest,

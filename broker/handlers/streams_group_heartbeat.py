@@ -23,12 +23,12 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.records import STREAMS_PROTOCOL
 from millstream.broker.groups.streams.heartbeat import StreamsGroups
 from millstream.broker.groups.streams.topology import StatusCode
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
+from millstream.broker.handler_support.calls import within
 from millstream.broker.metadata import STREAMS_VERSION, finalized, name_some
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
-from millstream.broker.services.calls import within
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.streams_groups import (
     StreamsGroupHeartbeatRequest,

@@ -5,10 +5,10 @@ v3 adds static members (KIP-345), v4 is flexible, v5 adds the protocol type and 
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.groups import SyncGroupRequest, SyncGroupResponse
 

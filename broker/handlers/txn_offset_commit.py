@@ -8,13 +8,13 @@ adds the group to the transaction (KIP-890). v6 names topics by id (KIP-516).
 from __future__ import annotations
 
 from millstream.broker.coordination import TransactionalProducer
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.handlers.offset_commit import Commit
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.request import RequestContext
 from millstream.broker.security import READ_GROUP, WRITE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
-from millstream.broker.services.locating import find_by_name
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitResponsePartition,

@@ -12,10 +12,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import check
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission, Resource
-from millstream.broker.services import Services
-from millstream.broker.services.access import check
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.transactions import (
     WritableTxnMarkerPartitionResult,

@@ -7,6 +7,7 @@ from functools import partial
 from millstream.broker import replication
 from millstream.broker.cluster import ClusterIdentity, Handover
 from millstream.broker.fetching import FetchSessions, ReplicaSessions
+from millstream.broker.handler_support import Services
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import LogManager
 from millstream.broker.network import ClientQuotas
@@ -15,7 +16,6 @@ from millstream.broker.node.core import NodeCore
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity, build_authorizer
-from millstream.broker.services import Services
 from millstream.broker.transactions import TransactionVerifier
 
 FETCH_SESSION_IDS = 2**31 - 1

@@ -34,6 +34,7 @@ from millstream.broker.controller import (
     VoterManager,
 )
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
 from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import MemberAddresses, RaftQuorum, RaftTransport, uuid_text
@@ -42,7 +43,6 @@ from millstream.broker.node.core import NodeCore
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.partition import ReplicaFiles
 from millstream.broker.request import ANONYMOUS
-from millstream.broker.services import Services
 from millstream.protocol import Request, Response
 
 logger = logging.getLogger(__name__)

@@ -29,6 +29,7 @@ from millstream.broker.config import BrokerConfig, DynamicConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.handler_support import Services
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
@@ -52,7 +53,6 @@ from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.platform import Platform
-from millstream.broker.services import Services
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)

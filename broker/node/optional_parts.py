@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from millstream.broker.cluster import stands_alone
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import Coordinator
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
 from millstream.broker.network import Address, Api, Dispatcher, Listener
 from millstream.broker.node.core import NodeCore
@@ -21,7 +22,6 @@ from millstream.broker.node.listeners import NodeListeners
 from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.partition import PartitionTable, TieredStorage
 from millstream.broker.platform.platform import Platform
-from millstream.broker.services import Services
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.admin.admin_port import AdminPort

@@ -1,6 +1,6 @@
 """The permissions that requests need, in the terms of Kafka's ACLs.
 
-Each handler checks them with `broker.services.access`. Without an authorizer, every request is allowed.
+Each handler checks them with `broker.handler_support.access`. Without an authorizer, every request is allowed.
 """
 
 from __future__ import annotations

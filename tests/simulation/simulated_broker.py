@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.handler_support.calls import LazyHandler
 from millstream.broker.handlers import APIS, FORWARDABLE
 from millstream.broker.log import PartitionLog
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage, MetadataPublisher, UnknownMetadata
@@ -16,7 +17,6 @@ from millstream.broker.metadata_log import RaftQuorum, WrongDirectory
 from millstream.broker.node.node import Node
 from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.platform import Platform
-from millstream.broker.services.calls import LazyHandler
 from millstream.broker.transactions import Transaction
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import KafkaError

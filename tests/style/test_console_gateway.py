@@ -11,10 +11,19 @@ CONSOLE = "broker/extensions/console/"
 # These lead to the node or to its login.
 FORBIDDEN_MODULES = tuple(
     f"millstream.broker.{name}"
-    for name in ("services", "handlers", "request", "node", "extensions.admin.own_node", "client.connection")
+    for name in (
+        "handler_support",
+        "extensions.mirrors.own_client",
+        "extensions.http_logins",
+        "handlers",
+        "request",
+        "node",
+        "extensions.admin.own_node",
+        "client.connection",
+    )
 )
 # It has only constants, and functions that need a connection.
-HARMLESS_MODULE = "millstream.broker.services.end_offsets"
+HARMLESS_MODULE = "millstream.broker.handler_support.end_offsets"
 FORBIDDEN_NAMES = {"Bootstrap", "Visitor", "Permissions", "PeerConnection"}
 FORBIDDEN_ATTRIBUTES = {"services", "ask_registry"}
 

@@ -129,7 +129,7 @@ class AdminPort:
                 return _health(await self._why_not_ready())
             case "/health/safe-to-stop":
                 # Imported late, because only operators of clusters use this check.
-                from millstream.broker.services.safe_to_stop import why_not_safe_to_stop
+                from millstream.broker.extensions.admin.safe_to_stop import why_not_safe_to_stop
 
                 return _health(await why_not_safe_to_stop(self._services))
             case "/metrics":

@@ -16,8 +16,8 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets, with_starts, with_uncommitted
 from millstream.broker.extensions.admin.text_format import family, labels, single
 from millstream.broker.extensions.admin.unread_times import Position, UnreadTimes
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import Connect, end_offsets, start_offsets
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.end_offsets import Connect, end_offsets, start_offsets
 from millstream.protocol import TopicPartition
 
 if TYPE_CHECKING:

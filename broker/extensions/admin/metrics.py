@@ -30,9 +30,9 @@ from millstream.broker.extensions.admin.partition_metrics import partition_famil
 from millstream.broker.extensions.admin.share_lag import add_share_offsets
 from millstream.broker.extensions.admin.sources import MetricsSources
 from millstream.broker.extensions.admin.text_format import Sample, family, labels, single, summary
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.cluster_health import findings_of_cluster
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration, MetadataImage, PartitionImage
-from millstream.broker.services import Services
-from millstream.broker.services.cluster_health import findings_of_cluster
 from millstream.protocol.errors import ErrorCode
 
 T = TypeVar("T")

@@ -10,7 +10,7 @@ import msgspec
 
 from millstream.broker.client.mirrors import DescribeMirrors, MirrorStatus, TopicStatus
 from millstream.broker.extensions.admin.text_format import family, labels
-from millstream.broker.services import Services
+from millstream.broker.handler_support import Services
 
 
 async def read_mirrors(services: Services) -> list[MirrorStatus]:

@@ -9,12 +9,12 @@ from functools import partial
 from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.calls import answer
+from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.handlers import APIS
 from millstream.broker.network import PeerConnection, PeerUnreachable, PeerVersions
 from millstream.broker.request import Deferred, RequestContext, Session, internal_session
-from millstream.broker.services import Services
-from millstream.broker.services.calls import answer
-from millstream.broker.services.end_offsets import Connect
 from millstream.protocol import Request, Response
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.wal import StorageError

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 from millstream.broker.extensions.admin.appended import AppendCounts
 from millstream.broker.extensions.admin.meter import NodeMeter
 from millstream.broker.extensions.admin.replica_changes import ReplicaChanges
+from millstream.broker.handler_support import Services
 from millstream.broker.network import Listener
-from millstream.broker.services import Services
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.tiering.tiering import Tiering

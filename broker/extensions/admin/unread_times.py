@@ -10,11 +10,11 @@ from collections.abc import Mapping, Sequence
 
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.end_offsets import CONSUMER, TIMEOUT_MS, Connect
 from millstream.broker.metadata import NO_LEADER, MetadataImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import Partition
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import CONSUMER, TIMEOUT_MS, Connect
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, peek_batch_header

@@ -10,8 +10,8 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.messages.message_section import time_text
 from millstream.broker.extensions.console.rendering.html import Html, element
 from millstream.broker.extensions.console.rendering.layout import UNKNOWN, filter_field, found_line, page, table
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
-from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol.messages.transaction_states import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,

@@ -17,9 +17,9 @@ from typing import Any
 
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.extensions.faults.rules import FaultAction, FaultRule, FaultRules
+from millstream.broker.handler_support.calls import call
 from millstream.broker.network import Api, BeginFast
 from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, RequestContext
-from millstream.broker.services.calls import call
 from millstream.protocol import decode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode

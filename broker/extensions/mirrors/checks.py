@@ -16,14 +16,14 @@ from millstream.broker.client.mirrors import Skipped
 from millstream.broker.extensions.mirrors.late_records import LateRecords
 from millstream.broker.extensions.mirrors.link import require_same_cluster
 from millstream.broker.extensions.mirrors.origins import sent_to
+from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
 from millstream.broker.extensions.mirrors.source import ask_once, read_metadata
 from millstream.broker.extensions.mirrors.sync import on_both
 from millstream.broker.extensions.mirrors.verify import Report, Verifier
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, Mirror, MirrorState
-from millstream.broker.services import Services
-from millstream.broker.services.own_client import own_client
 from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 T = TypeVar("T")

@@ -18,9 +18,9 @@ from millstream.broker.extensions.mirrors.link import Link
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.refresh import Refresher, runner_of
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, parse_settings, require_named_token
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataDelta, MetadataImage, Mirror
 from millstream.broker.partition import Partition
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.internal import MirrorChangeRequest, MirrorChangeResponse
 

@@ -36,12 +36,12 @@ from millstream.broker.extensions.mirrors.outgoing_offsets import read_current_t
 from millstream.broker.extensions.mirrors.outgoing_rounds import Lasting, NeedsLongerTransactions, SentPartition
 from millstream.broker.extensions.mirrors.outgoing_session import OutgoingSession
 from millstream.broker.extensions.mirrors.outgoing_topics import copy_topic_settings, sent_topics
+from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, STALLED_AFTER_ERROR_S, MirrorSettings
 from millstream.broker.extensions.mirrors.sync_schemas import send_schemas
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import Mirror, MirrorState
 from millstream.broker.platform.core_sharing import run_on_any_core
-from millstream.broker.services import Services
-from millstream.broker.services.own_client import own_client
 from millstream.protocol import KafkaError, ProtocolError, TopicPartition
 from millstream.protocol.messages.list_offsets import LATEST
 

@@ -22,11 +22,11 @@ from millstream.broker.extensions.mirrors.cluster_differences import name_cluste
 from millstream.broker.extensions.mirrors.group_offsets import GroupCopier
 from millstream.broker.extensions.mirrors.group_settings import copy_group_settings
 from millstream.broker.extensions.mirrors.outgoing_offsets import PartitionOffsets, read_current_table
+from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.remarks import Skip, skipped_by
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, MirrorSettings
+from millstream.broker.handler_support import Services
 from millstream.broker.platform.core_sharing import run_on_any_core
-from millstream.broker.services import Services
-from millstream.broker.services.own_client import own_client
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError, TopicPartition
 
 logger = logging.getLogger(__name__)

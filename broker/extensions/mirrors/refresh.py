@@ -29,8 +29,8 @@ from millstream.broker.extensions.mirrors.sync_acls import sync_acls
 from millstream.broker.extensions.mirrors.sync_groups import sync_group_offsets, sync_group_settings, sync_share_groups
 from millstream.broker.extensions.mirrors.sync_schemas import FAILURES, sync_schemas
 from millstream.broker.extensions.mirrors.sync_topics import sync_partitions, sync_topic_settings
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, MirrorState, MirrorTopic
-from millstream.broker.services import Services
 from millstream.protocol.errors import KafkaError, ProtocolError
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from millstream.broker.client.mirrors import Skipped
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.broker.extensions.mirrors.source import Source
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage, Mirror, MirrorState, MirrorTopic
-from millstream.broker.services import Services
 from millstream.protocol.messages.metadata import MetadataResponseTopic
 
 

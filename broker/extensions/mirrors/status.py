@@ -25,9 +25,9 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.mirrors.mirrored_partition import MirroredPartition
 from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.settings import MirrorSettings, shown
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.other_nodes import ask_node, other_nodes
 from millstream.broker.metadata import NO_LEADER, MetadataImage, MirrorEvent, MirrorEventKind, MirrorState, MirrorTopic
-from millstream.broker.services import Services
-from millstream.broker.services.other_nodes import ask_node, other_nodes
 from millstream.protocol import KafkaError
 from millstream.protocol.messages.internal import MirrorsRequest, MirrorsResponse
 

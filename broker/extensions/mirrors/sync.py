@@ -12,9 +12,9 @@ from typing import TypeVar
 
 from millstream.broker.client.client import Client
 from millstream.broker.extensions.mirrors.cluster_differences import name_cluster_differences, name_fewer_replicas
+from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID
-from millstream.broker.services.own_client import own_client
 
 T = TypeVar("T")
 

@@ -12,8 +12,10 @@ from millstream.broker.client.errors import ClientError
 from millstream.broker.client.mirrors import STOPPED, DescribeMirrors, incoming_mirrors
 from millstream.broker.config import ConfigError
 from millstream.broker.controller.features import require_level
+from millstream.broker.extensions.mirrors.own_client import own_client
 from millstream.broker.extensions.mirrors.run import MirrorRun
 from millstream.broker.extensions.mirrors.settings import CLIENT_ID, NO_REGISTRY, MirrorSettings
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import (
     MIRRORED_SCHEMAS_MIN_LEVEL,
     SCHEMAS,
@@ -21,8 +23,6 @@ from millstream.broker.metadata import (
     Mirror,
     MirrorState,
 )
-from millstream.broker.services import Services
-from millstream.broker.services.own_client import own_client
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from millstream import __version__
 from millstream.broker.config import clients_need_login, host_and_port, is_loopback
+from millstream.broker.extensions.http_logins import HttpLogins
 from millstream.broker.extensions.schemas.errors import RegistryError
 from millstream.broker.extensions.schemas.registry import (
     FORWARD_VERSION,
@@ -24,6 +25,8 @@ from millstream.broker.extensions.schemas.registry import (
     error_response,
 )
 from millstream.broker.extensions.schemas.routes import RegistryRequest
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.handlers.api_versions import with_apis
 from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import Api
@@ -31,9 +34,6 @@ from millstream.broker.network.http import HttpError, HttpRequest, HttpResponse,
 from millstream.broker.network.http_server import HttpServer, cannot_listen
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC, WRITE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.http_logins import HttpLogins
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.internal import SchemaRegistryRequest, SchemaRegistryResponse

@@ -36,10 +36,10 @@ from millstream.broker.extensions.setup import Change, Setup, SetupError
 from millstream.broker.extensions.setup.applying import apply_with
 from millstream.broker.extensions.setup.node_checks import StartSetup
 from millstream.broker.extensions.setup.own_client import OwnClient, OwnConnections, OwnRegistry
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.network import Address, Dispatcher
 from millstream.broker.security import SCRAM_MECHANISMS, credential_of, salt_password
-from millstream.broker.services import Services
 from millstream.protocol import ErrorCode, KafkaError, ProtocolError
 
 if TYPE_CHECKING:

@@ -18,7 +18,7 @@ from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.registry import RegistryClient, read_answer
-from millstream.broker.services import Services
+from millstream.broker.handler_support import Services
 
 if TYPE_CHECKING:
     from millstream.broker.extensions.schemas.registry import SchemaRegistry

@@ -21,11 +21,11 @@ from millstream.broker.event_loop.background import in_worker
 from millstream.broker.extensions.telemetry.clients import TelemetryClients
 from millstream.broker.extensions.telemetry.collector import Collector
 from millstream.broker.extensions.telemetry.subscriptions import client_properties, subscriptions_of
+from millstream.broker.handler_support import Services
 from millstream.broker.handlers.api_versions import with_apis
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.network import Api
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -12,14 +12,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.handlers.produce.general_path import TOPIC_ID_MIN_VERSION, add_leader_hints
 from millstream.broker.handlers.produce.pending import LOOP_MS_MAX, NO_PROMISE, PendingProduce
 from millstream.broker.network import Connection, Encoder, PendingResponse
 from millstream.broker.partition import Partition, Promise
 from millstream.broker.request import Deferred, Session
 from millstream.broker.security import Authorizer
-from millstream.broker.services import Services
-from millstream.broker.services.locating import find_by_id, find_by_name
 from millstream.protocol import decode
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL, PartitionProduceResponse, ProduceResponse

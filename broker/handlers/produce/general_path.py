@@ -13,16 +13,16 @@ from typing import Any
 
 from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.event_loop.slices import Steps, finish
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require
+from millstream.broker.handler_support.locating import find_by_id, find_by_name
+from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.handlers.produce.handover import produce_at_new_leaders
 from millstream.broker.handlers.produce.pending import NO_PROMISE, PendingProduce, fill_in, is_transactional
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
 from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require
-from millstream.broker.services.locating import find_by_id, find_by_name
-from millstream.broker.services.mutation_quota import Mutations
 from millstream.broker.transactions import PartitionKey, Unverified, has_several_producers
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import LeaderIdAndEpoch, NodeEndpoint

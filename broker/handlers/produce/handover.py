@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER
 from millstream.broker.metadata.listener_view import MOVED
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.request import Deferred, RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import (
     PartitionProduceData,

@@ -8,6 +8,7 @@ over the request. A property test checks that all paths give the same responses.
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
 from millstream.broker.handlers.produce import fast_path
 from millstream.broker.handlers.produce.fast_path import FLEXIBLE_MIN_VERSION, PIPELINED, FastProduce
 from millstream.broker.handlers.produce.pending import NO_PROMISE
@@ -15,7 +16,6 @@ from millstream.broker.network import Connection, Encoder, PendingResponse
 from millstream.broker.partition import Promise
 from millstream.broker.request import Session
 from millstream.broker.security import Authorizer
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.produce_bytes import read_one_batch

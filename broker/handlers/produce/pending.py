@@ -15,9 +15,9 @@ from __future__ import annotations
 
 from functools import partial
 
+from millstream.broker.handler_support import Services
 from millstream.broker.log import AppendResult, InvalidRecords
 from millstream.broker.partition import Partition, Promise
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.produce import ACKS_ALL, BatchIndexAndErrorMessage, PartitionProduceResponse
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchTooLarge, Compression, is_legacy

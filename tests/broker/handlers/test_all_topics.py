@@ -12,6 +12,8 @@ from support.processes.metadata_node import LISTENER, MetadataNode
 
 from millstream.broker.controller import NewTopic
 from millstream.broker.event_loop.slices import finish
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.all_topics import ANSWERS_MAX, PARTITIONS_MIN
 from millstream.broker.handlers.metadata import _answer, handle
 from millstream.broker.network import Api
 from millstream.broker.platform.clock import SystemClock
@@ -28,8 +30,6 @@ from millstream.broker.security import (
     QuotaKey,
     Resource,
 )
-from millstream.broker.services import Services
-from millstream.broker.services.all_topics import ANSWERS_MAX, PARTITIONS_MIN
 from millstream.protocol import decode, encode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse

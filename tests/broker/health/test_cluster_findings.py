@@ -7,6 +7,7 @@ import pytest
 
 from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.event_loop.slices import finish
+from millstream.broker.extensions.admin.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, encode_findings, findings_in
 from millstream.broker.health.quorum import QuorumState, quorum_state, unreadable_field
@@ -18,7 +19,6 @@ from millstream.broker.metadata import (
     PartitionImage,
     TopicImage,
 )
-from millstream.broker.services.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.protocol.messages.quorum import DescribeQuorumResponsePartitionData, ReplicaState
 
 NOW_MS = 1_800_000_000_000

@@ -7,10 +7,10 @@ from types import GeneratorType
 from typing import Any, TypeVar, overload
 
 from millstream.broker.cluster import Departures, Handover
+from millstream.broker.handler_support import Services
 from millstream.broker.network import ClientQuotas
 from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
 from millstream.broker.request import RequestContext, Session
-from millstream.broker.services import Services
 from millstream.protocol import Message, decode, encode, response_encoder
 from millstream.protocol.messages import REQUESTS, RESPONSES
 from support.processes.metadata_node import LISTENER, NODE_ID, MetadataNode

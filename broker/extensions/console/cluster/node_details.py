@@ -29,11 +29,11 @@ from millstream.broker.extensions.console.rendering.layout import (
     text_field,
 )
 from millstream.broker.extensions.console.topics.settings import change_setting, settings_section
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.platform.data_directory import disk_space
 from millstream.broker.security import DESCRIBE_CLUSTER, DESCRIBE_TOPIC
-from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
 from millstream.protocol.messages.configs import (
     DescribeConfigsRequest,

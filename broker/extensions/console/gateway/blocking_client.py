@@ -9,9 +9,9 @@ from typing import TypeVar
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.connection import Address, Connection
 from millstream.broker.client.errors import ClientError, TimedOut, Unreachable
+from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.handlers import APIS
 from millstream.broker.network import PeerConnection, PeerUnreachable
-from millstream.broker.services.end_offsets import Connect
 from millstream.protocol import Request, Response
 
 # How much longer than a request's timeout the worker thread waits. Normally the event loop ends the request at the

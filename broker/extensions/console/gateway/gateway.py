@@ -13,10 +13,10 @@ from millstream.broker.extensions.console.gateway.partition_logs import LogReade
 from millstream.broker.extensions.console.gateway.totals import Totals
 from millstream.broker.extensions.console.gateway.traffic import TrafficHistory
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
+from millstream.broker.extensions.http_logins import HttpLogins
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.network.http import HttpRequest
 from millstream.broker.request import Session, internal_session
-from millstream.broker.services.http_logins import HttpLogins
 
 
 class Gateway:

@@ -7,9 +7,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS, Connect
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.security import DESCRIBE_CLUSTER
-from millstream.broker.services.end_offsets import TIMEOUT_MS, Connect
 from millstream.protocol.messages.replicas import DescribeLogDirsRequest, DescribeLogDirsResponse
 
 T = TypeVar("T")

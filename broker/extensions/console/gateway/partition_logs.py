@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.end_offsets import PARTITIONS_PER_REQUEST, TIMEOUT_MS, Connect, list_offsets
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection
-from millstream.broker.services import Services
-from millstream.broker.services.end_offsets import PARTITIONS_PER_REQUEST, TIMEOUT_MS, Connect, list_offsets
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.replicas import (

@@ -14,6 +14,8 @@ from typing import TypeVar
 
 from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed, require, visible
 from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import (
@@ -29,8 +31,6 @@ from millstream.broker.security import (
     Permission,
     Resource,
 )
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed, require, visible
 from millstream.protocol import ApiKey, KafkaError, Request, Response
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.messages import committed_offsets, groups, share_groups, transaction_states

@@ -11,8 +11,8 @@ from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.gateway.nodes import disks
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
 from millstream.broker.extensions.console.gateway.visitor import Visitor
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import NO_LEADER, BrokerRegistration
-from millstream.broker.services import Services
 
 # With more topics than this, the overview does not measure write rates, because that would slow it down. It shows no
 # rates itself, and only measures them so that the list of topics has rates when it is first opened.

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from millstream.broker.extensions.admin.appended import AppendCounts
 from millstream.broker.extensions.admin.timings import Timings
-from millstream.broker.services import Services
+from millstream.broker.handler_support import Services
 
 INTERVAL_S = 5.0
 SAMPLES_MAX = 120

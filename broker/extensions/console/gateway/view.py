@@ -14,6 +14,7 @@ from millstream.broker.extensions.console.gateway.permissions import (
     DESCRIBE_TOPIC_SETTINGS,
     Permissions,
 )
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import BrokerRegistration, MetadataImage, TopicImage
 from millstream.broker.security import (
     ALTER_CLUSTER,
@@ -26,7 +27,6 @@ from millstream.broker.security import (
     Permission,
     Resource,
 )
-from millstream.broker.services import Services
 from millstream.protocol.config_numbers import ResourceType
 
 

@@ -16,6 +16,9 @@ from millstream.broker.extensions.console.gateway.blocking_client import Blockin
 from millstream.broker.extensions.console.gateway.permissions import Permissions, permissions_for
 from millstream.broker.extensions.console.gateway.view import ClusterView
 from millstream.broker.extensions.schemas.value_schemas import AskRegistry
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.calls import call
+from millstream.broker.handler_support.cluster_health import everything_wrong, findings_of_cluster
 from millstream.broker.handlers import APIS
 from millstream.broker.health.findings import Finding, worst_first
 from millstream.broker.metadata import SCHEMAS
@@ -23,9 +26,6 @@ from millstream.broker.network import PeerConnection, PeerVersions
 from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, WRITE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.calls import call
-from millstream.broker.services.cluster_health import everything_wrong, findings_of_cluster
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -13,8 +13,8 @@ from millstream.broker.client.group_members import (
     classic_members_of,
     members_of,
 )
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
-from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.groups import DescribeGroupsRequest, DescribeGroupsResponse

@@ -17,10 +17,10 @@ from millstream.broker.extensions.console.groups.group_members import GroupMembe
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.groups.share_offsets import share_offsets
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol import TopicPartition
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,

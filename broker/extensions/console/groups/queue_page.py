@@ -36,10 +36,10 @@ from millstream.broker.extensions.console.topics.settings import change_setting
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.extensions.schemas.value_framing import schema_names
 from millstream.broker.groups.common.records import SHARE_PROTOCOL
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC
-from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.broker.text import count_text
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION, with_offsets
+from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
-from millstream.broker.services.end_offsets import TIMEOUT_MS
 from millstream.protocol.messages.share_groups import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,

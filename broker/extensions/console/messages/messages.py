@@ -30,10 +30,10 @@ from millstream.broker.extensions.console.messages.found_records import (
 from millstream.broker.extensions.console.messages.topic_client import QuotaWait, TopicClient
 from millstream.broker.extensions.schemas.value_decoding import Reasons, SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_framing import SchemaName, schema_names
+from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
 from millstream.broker.partition import IsolationLevel
-from millstream.broker.services.end_offsets import Connect
 from millstream.broker.text import size_text
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.records import Record

@@ -18,9 +18,9 @@ from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_framing import schema_names
+from millstream.broker.handler_support.end_offsets import Connect
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.services.end_offsets import Connect
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 

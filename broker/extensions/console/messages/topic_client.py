@@ -9,10 +9,15 @@ from millstream.broker.client.producer import STRONGER_COMPRESSION
 from millstream.broker.client.requests import delete_records_request, list_offsets_request, produce_request
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.extensions.console.messages.found_records import Fetched
+from millstream.broker.handler_support.end_offsets import (
+    CONSUMER,
+    LIST_OFFSETS_VERSION,
+    PARTITIONS_PER_REQUEST,
+    Connect,
+)
 from millstream.broker.metadata import NO_LEADER, TopicImage
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.broker.partition import IsolationLevel
-from millstream.broker.services.end_offsets import CONSUMER, LIST_OFFSETS_VERSION, PARTITIONS_PER_REQUEST, Connect
 from millstream.protocol import Request, Response
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic

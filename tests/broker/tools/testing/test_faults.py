@@ -13,7 +13,7 @@ from support.processes.confluent import consumer, deliver, delivery_error, produ
 from support.processes.raw_client import RawClient, produce_request
 
 import millstream
-from millstream.broker.services.all_topics import PARTITIONS_MIN
+from millstream.broker.handler_support.all_topics import PARTITIONS_MIN
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic

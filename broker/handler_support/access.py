@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
 from millstream.broker.request import RequestContext
 from millstream.broker.security import (
     CLUSTER_ACTION,
@@ -23,7 +24,6 @@ from millstream.broker.security import (
     Resource,
     word_of,
 )
-from millstream.broker.services import Services
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 

@@ -15,6 +15,7 @@ from collections import OrderedDict
 from collections.abc import Mapping
 from http import HTTPStatus
 
+from millstream.broker.handler_support import Services
 from millstream.broker.network.http import HttpError, HttpRequest
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.request import Session
@@ -26,7 +27,6 @@ from millstream.broker.security import (
     credential_of,
     salt_password,
 )
-from millstream.broker.services import Services
 
 logger = logging.getLogger(__name__)
 

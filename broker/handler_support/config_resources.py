@@ -33,13 +33,13 @@ from millstream.broker.config.logger_levels import describe_loggers
 from millstream.broker.config.topic_configs import check_topic_changes, topic_definition
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
 from millstream.broker.security import Operation, Permission
 from millstream.broker.security import Resource as AclResource
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError
 

@@ -16,10 +16,10 @@ import asyncio
 from collections.abc import Callable, Set
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.cluster_health import ANSWER_TIMEOUT_MS, min_isr_by_topic, read_quorum
 from millstream.broker.health.quorum import QuorumState
 from millstream.broker.metadata import MetadataImage
-from millstream.broker.services import Services
-from millstream.broker.services.cluster_health import ANSWER_TIMEOUT_MS, min_isr_by_topic, read_quorum
 from millstream.protocol.errors import KafkaError
 
 

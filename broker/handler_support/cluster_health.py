@@ -8,6 +8,9 @@ from functools import partial
 
 from millstream.broker.config import topic_value
 from millstream.broker.event_loop.slices import Slices
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import is_allowed
+from millstream.broker.handler_support.other_nodes import ask_node, other_nodes
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import (
     HEALTH_TAG,
@@ -24,9 +27,6 @@ from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata.topic_names import CLUSTER_METADATA
 from millstream.broker.request import RequestContext, internal_session
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import is_allowed
-from millstream.broker.services.other_nodes import ask_node, other_nodes
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.cluster import DescribeClusterRequest, DescribeClusterResponse
@@ -68,7 +68,7 @@ async def findings_of_cluster(services: Services, context: RequestContext | None
     image = services.metadata.image
     findings = await slices.run(cluster_findings(image, quorum, rules))
     if image.mirror_topics:
-        from millstream.broker.services.mirror_findings import mirror_findings
+        from millstream.broker.handler_support.mirror_findings import mirror_findings
 
         findings += mirror_findings(image, rules.may_name)
     return findings

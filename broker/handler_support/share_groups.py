@@ -7,13 +7,13 @@ first use of a service would load the packages on the event loop.
 from __future__ import annotations
 
 from millstream.broker.groups.share.heartbeat import ShareGroups
+from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.metadata import SHARE_VERSION, finalized
 from millstream.broker.partition import Partition
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import READ_TOPIC
-from millstream.broker.services import Services
-from millstream.broker.services.access import require
-from millstream.broker.services.locating import find_by_id
 from millstream.broker.share_partitions import SharePartitionManager
 from millstream.protocol.errors import ErrorCode, KafkaError
 

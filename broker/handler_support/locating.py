@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from millstream.broker.handler_support import Services
 from millstream.broker.metadata import TopicImage
 from millstream.broker.partition import Partition
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 _UNKNOWN_TOPIC = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION

@@ -10,10 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 from support.processes.handler_call import services_of
 from support.processes.metadata_node import MetadataNode
 
+from millstream.broker.extensions.http_logins import HttpLogins
 from millstream.broker.metadata import scram_record
 from millstream.broker.network.http import HttpRequest
 from millstream.broker.security import ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, credential_of, salt_password
-from millstream.broker.services.http_logins import HttpLogins
 
 MECHANISM = "SCRAM-SHA-256"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from millstream.broker.handler_support.mirror_findings import mirror_findings
 from millstream.broker.health.findings import Kind
 from millstream.broker.metadata import (
     EMPTY_IMAGE,
@@ -14,7 +15,6 @@ from millstream.broker.metadata import (
     PartitionRecord,
     TopicRecord,
 )
-from millstream.broker.services.mirror_findings import mirror_findings
 
 ID = b"i" * 16
 

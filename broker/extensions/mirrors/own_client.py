@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.client.errors import ClientError
-from millstream.broker.services import Services
+from millstream.broker.handler_support import Services
 
 TIMEOUT_S = 30.0
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TypeVar
 
+from millstream.broker.handler_support import Services
 from millstream.broker.network import PeerUnreachable
-from millstream.broker.services import Services
 from millstream.protocol import Request, Response
 
 R = TypeVar("R", bound=Response)

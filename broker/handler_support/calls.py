@@ -11,9 +11,9 @@ from typing import Any, TypeVar
 
 from millstream.broker.cluster.controller_channel import TIMEOUT_MS_DEFAULT
 from millstream.broker.event_loop.background import in_worker, short_pauses
+from millstream.broker.handler_support import Services
 from millstream.broker.network import Api, error_response
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol import Message, Request
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError

@@ -10,8 +10,8 @@ from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.handler_support import Services
 from millstream.broker.request import RequestContext
-from millstream.broker.services import Services
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 T = TypeVar("T")

@@ -17,6 +17,7 @@ from millstream.broker.controller import BrokerManager, Controller, DelegationTo
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.fetching import FetchSessions, ReplicaSessions
 from millstream.broker.groups import GroupCoordinator
+from millstream.broker.handler_support.all_topics import AllTopics
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import LogManager
 from millstream.broker.metadata import MetadataPublisher
@@ -28,7 +29,6 @@ from millstream.broker.platform.clock import Clock
 from millstream.broker.replication import LogChecks
 from millstream.broker.security import Authorizer
 from millstream.broker.security.client import ClientSecurity
-from millstream.broker.services.all_topics import AllTopics
 from millstream.broker.transactions import TransactionCoordinator, TransactionVerifier
 from millstream.protocol.errors import ErrorCode, KafkaError
 
