@@ -34,6 +34,23 @@ KAFKA_LOGGERS = {
     "org.apache.kafka.coordinator.group": "millstream.broker.groups",
     "org.apache.kafka.raft": "millstream.broker.metadata_log",
 }
+# Modules whose logger had another name in a release, with their present name. Both are below `millstream.broker`.
+FORMER_NAMES = {
+    "admin.console": "extensions.console",
+    "admin.console.move_limits": "extensions.console.cluster.move_limits",
+    "admin.console.topic_copies": "extensions.console.topics.duplicates",
+    "log.checkpoints": "log.checkpoint_files",
+    "mirrors.copied_partition": "extensions.mirrors.mirrored_partition",
+    "mirrors.outgoing_copy": "extensions.mirrors.outgoing_rounds",
+    "partition.checkpoint": "partition.high_watermark_file",
+    "partition.writing": "partition.record_writer",
+    "services": "handler_support",
+    "services.calls": "handler_support.calls",
+    "services.end_offsets": "handler_support.end_offsets",
+    "services.http_logins": "extensions.http_logins",
+    "tiering.copied_segment": "extensions.tiering.segment_objects",
+    "tiering.copier": "extensions.tiering.uploader",
+}
 _LEVELS = {
     "TRACE": logging.DEBUG // 2,
     "DEBUG": logging.DEBUG,
@@ -97,10 +114,13 @@ def _logger(name: str) -> logging.Logger:
 
 
 def _full_name(name: str) -> str:
-    """The full name of a logger that was named without the package `extensions` or `tools`.
+    """The full name of a logger that was named by a former name, or without the package `extensions` or `tools`.
 
     For example, `millstream.broker.mirrors` becomes `millstream.broker.extensions.mirrors`. If there is no such logger,
     the name is returned unchanged."""
+    before, package, module = name.partition("millstream.broker.")
+    if not before and module in FORMER_NAMES:
+        return package + FORMER_NAMES[module]
     for folder in ("extensions", "tools"):
         full_name = name.replace("millstream.broker.", f"millstream.broker.{folder}.", 1)
         if full_name in logging.root.manager.loggerDict:

@@ -12,6 +12,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.config.alterations import Alteration, apply_alterations, replace_all
 from millstream.broker.config.dynamic_broker_config import check_broker_changes
 from millstream.broker.config.logger_levels import (
+    FORMER_NAMES,
     KAFKA_LOGGERS,
     alter_loggers,
     check_logger_alterations,
@@ -164,3 +165,17 @@ def test_logger_of_an_extension_can_be_named_without_that_folder(name: str) -> N
     finally:
         alter_loggers([Alteration(name, DELETE, None)])
     assert not logger.isEnabledFor(logging.DEBUG)
+
+
+@pytest.mark.parametrize("former", FORMER_NAMES)
+def test_former_name_of_a_logger_changes_the_present_one(former: str) -> None:
+    name, present = f"millstream.broker.{former}", f"millstream.broker.{FORMER_NAMES[former]}"
+    for module in FORMER_NAMES.values():
+        import_module(f"millstream.broker.{module}")
+    check_logger_alterations([Alteration(name, SET, "TRACE")])
+    alter_loggers([Alteration(name, SET, "TRACE")])
+    try:
+        assert level_of(present) == "TRACE"
+    finally:
+        alter_loggers([Alteration(name, DELETE, None)])
+    assert level_of(present) != "TRACE"
