@@ -31,7 +31,7 @@ from millstream.broker.partition.follower import ANY_EPOCH, FollowerRole, Trunca
 from millstream.broker.partition.isolation import IsolationLevel, PartitionRead, readable_end
 from millstream.broker.partition.isr import FollowerSession
 from millstream.broker.partition.leader import LeaderHost, LeaderRole, Proposal
-from millstream.broker.partition.min_isr import not_enough_replicas
+from millstream.broker.partition.min_isr import check_acks_under_min_isr
 from millstream.broker.partition.offset_waiters import NO_DEADLINE, Waiter
 from millstream.broker.partition.record_writer import RecordWriter, WriterHost
 from millstream.broker.partition.waiting_readers import WaitingReaders
@@ -240,9 +240,9 @@ class Partition:
             raise self._client_refusal()
         if self._failure:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, self._failure)
-        if role.under_min_isr and required_acks == ACKS_ALL:
-            machine_count = self._host.machine_count(role.isr)
-            raise not_enough_replicas(str(self), in_sync_replicas=len(role.isr), in_sync_machines=machine_count)
+        if role.under_min_isr:
+            replicas, machines = len(role.isr), self._host.machine_count(role.isr)
+            check_acks_under_min_isr(required_acks, str(self), in_sync_replicas=replicas, in_sync_machines=machines)
         return role
 
     def append_as_follower(self, records: bytes | memoryview) -> None:
