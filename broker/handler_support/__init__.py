@@ -1,7 +1,7 @@
-"""The services of a node, for handlers and for the console. The node creates them, and all requests share them.
+"""What the handlers share. `Services` has the parts of a node that they use. The node creates it once.
 
-The modules of this package are what several handlers need, such as permissions (access.py), the settings of all
-resources (config_resources.py), and how handlers are called (calls.py).
+The modules of this package have code that several handlers need, such as permissions (access.py), the settings of
+all resources (config_resources.py), and how handlers are called (calls.py).
 """
 
 from __future__ import annotations

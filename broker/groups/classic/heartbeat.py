@@ -25,7 +25,8 @@ logger = logging.getLogger(__name__)
 def heartbeat(group: ClassicGroup, request: HeartbeatRequest, reply: Reply, decision: GroupDecision) -> None:
     """Handle Heartbeat: extend the member's session, and report whether a rebalance has begun.
 
-    Raises KafkaError if the sender is not a member of the current generation."""
+    Raises KafkaError UNKNOWN_MEMBER_ID or FENCED_INSTANCE_ID if the sender is not a member, and ILLEGAL_GENERATION if
+    it names another generation than the current one."""
     member = group.check_member(request.member_id, request.group_instance_id)
     check_generation(group, request.generation_id)
     expect_heartbeat(group, member, decision)
