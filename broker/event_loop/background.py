@@ -99,7 +99,11 @@ async def in_worker(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> 
     A thread cannot be cancelled. If the caller is cancelled, this waits for the thread first, so that the files which
     the thread uses are not closed under it.
     """
-    running = asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs))
+    return await result_of_thread(asyncio.ensure_future(asyncio.to_thread(work, *args, **kwargs)))
+
+
+async def result_of_thread(running: asyncio.Future[T]) -> T:
+    """Return the result of work on a thread. If the caller is cancelled, this first waits for the work to end."""
     try:
         return await shared(running)
     except asyncio.CancelledError:

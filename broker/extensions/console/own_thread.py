@@ -11,7 +11,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from millstream.broker.event_loop.background import shared
+from millstream.broker.event_loop.background import result_of_thread
 from millstream.broker.platform.core_sharing import run_on_any_core
 
 T = TypeVar("T")
@@ -25,8 +25,4 @@ async def on_own_thread(work: Callable[[], T]) -> T:
     thread = ThreadPoolExecutor(1, "console-client", initializer=run_on_any_core)
     running = asyncio.get_running_loop().run_in_executor(thread, work)
     thread.shutdown(wait=False)
-    try:
-        return await shared(running)
-    except asyncio.CancelledError:
-        await asyncio.wait([running])
-        raise
+    return await result_of_thread(running)
