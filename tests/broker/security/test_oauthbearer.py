@@ -46,9 +46,10 @@ def first(text: str, authorization: str = "") -> bytes:
 @pytest.mark.parametrize("rules", [{"any_audience": True}, {"audience": ("other", "kafka")}])
 def test_token_names_the_user(rules: dict[str, Any]) -> None:
     server = OAuthServer(keys(**rules).identify)
-    assert server.respond(first(token())) == b""
+    expires = int(time.time()) + 600
+    assert server.respond(first(token(exp=expires))) == b""
     assert (server.is_complete, server.user) == (True, "alice")
-    assert 590_000 < server.session_ms_max <= 600_000
+    assert int((expires - time.time()) * 1000) - 1 <= server.session_ms_max <= 600_000
 
 
 @pytest.mark.parametrize(

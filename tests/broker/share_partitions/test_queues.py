@@ -56,9 +56,9 @@ class Jobs:
         assert self.leader.produce(self.topic, build_batch(records)).error_code == ErrorCode.NONE
         return now_ms
 
-    def take(self) -> list[bytes]:
+    def take(self, max_wait_ms: int = MAX_WAIT_MS) -> list[bytes]:
         """Waits for a job, and accepts it."""
-        response = self.member.share_fetch(max_wait_ms=MAX_WAIT_MS)
+        response = self.member.share_fetch(max_wait_ms=max_wait_ms)
         for topic in response.responses:
             for data in topic.partitions:
                 for each in data.acquired_records:
@@ -73,14 +73,15 @@ def _bootstrap(cluster: millstream.Cluster, monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_long_poll_ends_when_the_delayed_job_is_due(cluster: millstream.Cluster) -> None:
     jobs = Jobs(cluster, "images")
-    written_ms = jobs.write((b"later", 1000), (b"now", None))
-
+    jobs.write((b"next hour", HOUR_MS), (b"now", None))
     assert jobs.take() == [b"now"]
-    assert jobs.take() == [b"later"]
 
-    waited_ms = time.time_ns() // 1_000_000 - written_ms
-    assert 1000 <= waited_ms < MAX_WAIT_MS
-    assert [each.value for each in records_of(jobs.leader.fetch("images", 0).records or b"")] == [b"later", b"now"]
+    due_ms = jobs.write((b"soon", 1000)) + 1000
+
+    assert jobs.take(max_wait_ms=HOUR_MS // 2) == [b"soon"]
+    assert time.time_ns() // 1_000_000 >= due_ms
+    stored = [each.value for each in records_of(jobs.leader.fetch("images", 0).records or b"")]
+    assert stored == [b"next hour", b"now", b"soon"]
 
 
 def test_jobs_for_later_do_not_stop_a_job_for_now_and_survive_a_restart(
