@@ -1,6 +1,6 @@
 """Millstream, a Kafka-compatible broker.
 
-Importing this package is cheap: it does not import its subpackages.
+Importing this package is cheap: it does not import its subpackages. Those are internal: any release can change them.
 
     millstream.Cluster     a Kafka cluster for a test (AsyncCluster in a coroutine)
     millstream.protocol    Kafka's wire protocol: bytes to typed messages and back

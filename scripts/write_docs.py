@@ -311,6 +311,8 @@ They protect the memory of a node and its other clients. Kafka allows more:
 | 10,000 new partitions, or changes of ACLs | a request |
 | 1,000 protocols, with 2 MiB of metadata | a member of a classic group |
 | 200,000 groups (`max.groups`) | a broker |
+| 500,000 transactional ids (`max.transactional.ids`) | a broker |
+| 1,000,000 partitions in open transactions (`max.open.transaction.partitions`) | a broker |
 | 64 KB | a token of OAUTHBEARER |
 
 ## APIs that are not served
