@@ -12,7 +12,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 import millstream
 from millstream.broker.client.share_groups import share_offsets
@@ -94,10 +94,7 @@ def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millst
 
     assert done == jobs
     assert len(failed) == 5
-    deadline = time.monotonic() + DEADLINE_S
-    while not (letters := cluster.records("dlq.photos")):
-        assert time.monotonic() < deadline
-        pause()
+    letters = wait_until(lambda: cluster.records("dlq.photos"), "a dead letter is written")
     assert [letter.value for letter in letters] == [b"broken"]
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from support.processes.cluster_process import IMPATIENT
 from support.processes.proxied_cluster import ProxiedCluster
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 from millstream.broker.client.connection import Connection
 from millstream.protocol import ErrorCode
@@ -50,8 +50,5 @@ def test_isolated_broker_leads_no_partition_until_it_is_connected_again(tmp_path
                     assert time.monotonic() < deadline, f"the metadata still names it as a leader: {found}"
                     pause()
 
-        deadline = time.monotonic() + PATIENCE_S
-        while victim not in metadata_from(alone)[0]:
-            assert time.monotonic() < deadline, "the broker is still fenced"
-            pause()
+        wait_until(lambda: victim in metadata_from(alone)[0], "the broker is no longer fenced")
         assert metadata_from(alone)[1] <= set(others), "the other brokers lead, also according to this one"

@@ -13,7 +13,7 @@ from confluent_kafka import Consumer, TopicPartition
 from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
 from support.processes.confluent import consumer, create_topic, deliver, delivery_error, producer, take
-from support.waiting import pause, wait_until
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Client
@@ -71,10 +71,8 @@ def commit(bootstrap: str, offset: int) -> None:
 
 
 def wait_for_ends(bootstrap: str, start_offset: int, end_offset: int) -> None:
-    client, deadline = consumer(bootstrap), time.monotonic() + 60
-    while client.get_watermark_offsets(TopicPartition(*PARTITION)) != (start_offset, end_offset):
-        assert time.monotonic() < deadline
-        pause()
+    client, ends = consumer(bootstrap), (start_offset, end_offset)
+    wait_until(lambda: client.get_watermark_offsets(TopicPartition(*PARTITION)) == ends, f"the ends are {ends}")
 
 
 def write_transactions(bootstrap: str) -> None:

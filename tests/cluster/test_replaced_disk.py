@@ -54,11 +54,8 @@ def produce(cluster: ClusterProcess, node_id: int, topic: str, value: bytes) -> 
 
 def stored(cluster: ClusterProcess, node_id: int, topic: str) -> list[bytes | None]:
     """The values of all records, once this replica has the high watermark of the leader."""
-    deadline = time.monotonic() + PATIENCE_S
     with Wire(cluster.nodes[node_id].bootstrap) as wire:
-        while not (found := records_of(wire.fetch(topic).records or b"")):
-            assert time.monotonic() < deadline, f"node {node_id} returns no records"
-            pause()
+        found = wait_until(lambda: records_of(wire.fetch(topic).records or b""), f"node {node_id} returns records")
     return [record.value for record in found]
 
 

@@ -18,9 +18,9 @@ from support.toolchains.kafka_tools import JAVA_OPTIONS, kafka_libraries
 from support.toolchains.old_kafka import release
 from support.toolchains.secure_kafka import CLUSTER_ID
 
-from histories.history import Partition
 from histories.proxy import Proxy
 from millstream.broker.client.client import Bootstrap, Client
+from millstream.protocol import TopicPartition
 
 PROCESSES_MAX = 3
 NODE_ID_STEP = 1000
@@ -186,7 +186,7 @@ class Cluster:
     def broker_ids(self) -> set[int]:
         return {node.id + NODE_ID_STEP * index for node in self.nodes for index in range(node.processes)}
 
-    def directory_of(self, broker_id: int, partition: Partition) -> Path:
+    def directory_of(self, broker_id: int, partition: TopicPartition) -> Path:
         index, node_id = divmod(broker_id, NODE_ID_STEP)
         directory = self.nodes[node_id - 1].data_directory
         return (directory / "processes" / str(index) if index else directory) / "{}-{}".format(*partition)

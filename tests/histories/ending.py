@@ -6,15 +6,16 @@ import re
 from random import Random
 
 from histories.actors import together
-from histories.history import Anomaly, FinalLog, Partition, Record
+from histories.history import Anomaly, FinalLog, Record
 from histories.run import Run
 from histories.segment_files import Replica, read_replica
 from histories.session import Draft, opened, position
 from millstream.broker.client.offsets import end_offsets, first_offsets
 from millstream.broker.client.reassignments import running_moves
 from millstream.broker.client.transactions import list_transactions, open_transactions
+from millstream.protocol import TopicPartition
 
-Replicas = dict[Partition, list[int]]
+Replicas = dict[TopicPartition, list[int]]
 OPEN_STATES = {"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"}
 TRACEBACK = re.compile(r"^Traceback .*?^\S.*?$", re.MULTILINE | re.DOTALL)
 
@@ -61,9 +62,9 @@ async def wait_for_transactions(run: Run) -> None:
     await run.until_none("open transaction", lambda: run.cluster.administer(still_open))
 
 
-async def append_to(run: Run, partitions: list[Partition]) -> dict[Partition, int]:
+async def append_to(run: Run, partitions: list[TopicPartition]) -> dict[TopicPartition, int]:
     """Appends a record to each partition. Returns their offsets."""
-    offsets: dict[Partition, int] = {}
+    offsets: dict[TopicPartition, int] = {}
 
     async def missing() -> object:
         async with opened(run, run.clients[0], idempotent=True) as session:
@@ -95,9 +96,9 @@ async def wait_for_compaction(run: Run, replicas: Replicas) -> None:
 async def read_all(run: Run, random: Random) -> None:
     """A new consumer reads every partition up to a last record."""
     ends = await append_to(run, run.partitions())
-    records: dict[Partition, list[Record]] = {partition: [] for partition in ends}
+    records: dict[TopicPartition, list[Record]] = {partition: [] for partition in ends}
     settings = {"assign": list(map(position, ends)), "read_committed": True, "fetch_bytes": run.fetch_bytes}
-    starts: dict[Partition, int] = {}
+    starts: dict[TopicPartition, int] = {}
 
     async def unread() -> object:
         while polled := await session.poll():
@@ -145,7 +146,7 @@ async def _lagging_files(run: Run, replicas: Replicas) -> object:
     ]
 
 
-def _stored(run: Run, replicas: Replicas, partition: Partition) -> dict[int, Replica]:
+def _stored(run: Run, replicas: Replicas, partition: TopicPartition) -> dict[int, Replica]:
     return {each: read_replica(run.cluster.directory_of(each, partition), partition) for each in replicas[partition]}
 
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
 
-Partition = tuple[str, int]
+from millstream.protocol import TopicPartition
 
 
 class Outcome(StrEnum):
@@ -25,7 +25,7 @@ class Anomaly(NamedTuple):
 class Record(NamedTuple):
     """A record that was read. `id` is its header, which is unique for each send. A tombstone has no value."""
 
-    partition: Partition
+    partition: TopicPartition
     offset: int
     id: str
     key: str | None
@@ -70,7 +70,7 @@ class Send(Operation):
     """OK means acknowledged. In a transaction, that does not mean committed."""
 
     id: str
-    partition: Partition
+    partition: TopicPartition
     key: str | None = None
     value: str | None = None
     offset: int | None = None
@@ -91,14 +91,14 @@ class Poll(Operation):
 class Deletion(Operation):
     """DeleteRecords: the records before `offset`."""
 
-    partition: Partition
+    partition: TopicPartition
     offset: int
 
 
 @dataclass(kw_only=True)
 class OffsetCommit(Operation):
     group: str
-    partition: Partition
+    partition: TopicPartition
     offset: int
 
 
@@ -107,7 +107,7 @@ class OffsetRead(Operation):
     """`offset` is -1 if the group has none."""
 
     group: str
-    partition: Partition
+    partition: TopicPartition
     offset: int = -1
 
 
@@ -122,7 +122,7 @@ class Event(Operation):
 class FinalLog(Operation):
     """All committed records of a partition from `start` on, after the run: of a consumer, or in a replica's files."""
 
-    partition: Partition
+    partition: TopicPartition
     start: int = 0
     records: list[Record] = field(default_factory=list)
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from histories.history import Deletion, FinalLog, History, Outcome, Partition, Poll, Send, Topic
+from histories.history import Deletion, FinalLog, History, Outcome, Poll, Send, Topic
+from millstream.protocol import TopicPartition
 
 
 class LogModel:
@@ -16,9 +17,9 @@ class LogModel:
         self.sends: dict[str, Send] = {send.id: send for send in history.of(Send)}
         self.final_logs: list[FinalLog] = history.of(FinalLog)
         self.reads: list[Poll | FinalLog] = [*history.of(Poll), *self.final_logs]
-        self.sends_to: dict[Partition, list[Send]] = defaultdict(list)
-        self.deletions: dict[Partition, list[Deletion]] = defaultdict(list)
-        self.ids_at: dict[tuple[Partition, int], set[str]] = defaultdict(set)
+        self.sends_to: dict[TopicPartition, list[Send]] = defaultdict(list)
+        self.deletions: dict[TopicPartition, list[Deletion]] = defaultdict(list)
+        self.ids_at: dict[tuple[TopicPartition, int], set[str]] = defaultdict(set)
         self.offsets_of: dict[str, set[int]] = defaultdict(set)
         self._seen_transactions = set()
         for deletion in history.of(Deletion):
@@ -33,13 +34,13 @@ class LogModel:
                 if record.id in self.sends and reads_committed(read):
                     self._seen_transactions.add(self.sends[record.id].transaction)
         # By partition, in the order of their offsets.
-        self.committed: dict[Partition, list[tuple[int, Send]]] = defaultdict(list)
+        self.committed: dict[TopicPartition, list[tuple[int, Send]]] = defaultdict(list)
         for send in filter(self.is_committed, self.sends.values()):
             self.committed[send.partition] += [(offset, send) for offset in self.offsets_of[send.id]]
         for placed in self.committed.values():
             placed.sort(key=lambda each: each[0])
 
-    def _place(self, partition: Partition, offset: int, id: str) -> None:
+    def _place(self, partition: TopicPartition, offset: int, id: str) -> None:
         self.ids_at[partition, offset].add(id)
         self.offsets_of[id].add(offset)
 
@@ -53,7 +54,7 @@ class LogModel:
             return send.outcome is Outcome.OK or bool(self.offsets_of[send.id])
         return send.transaction.outcome is Outcome.OK or send.transaction in self._seen_transactions
 
-    def start_max(self, partition: Partition, moment: float) -> int:
+    def start_max(self, partition: TopicPartition, moment: float) -> int:
         """The highest offset at which the partition may begin at `moment`, by deletions and retention."""
         asked = [each for each in self.deletions[partition] if each.began < moment]
         start = max((each.offset for each in asked if each.outcome is not Outcome.FAILED), default=0)
@@ -61,7 +62,7 @@ class LogModel:
             return start
         return max(start, self._first_retained(partition, moment))
 
-    def _first_retained(self, partition: Partition, moment: float) -> int:
+    def _first_retained(self, partition: TopicPartition, moment: float) -> int:
         """The first committed offset that retention must keep. Sizes are overestimated: the model knows no batches."""
         topic = self.topics[partition[0]]
         sends = [send for send in self.sends_to[partition] if send.began < moment]

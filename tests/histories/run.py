@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 
 from histories.clients import ClientProgram
 from histories.cluster import Cluster
-from histories.history import Anomaly, Event, History, Operation, Outcome, Partition, Send, Topic
+from histories.history import Anomaly, Event, History, Operation, Outcome, Send, Topic
 from millstream.broker.client import errors
 from millstream.broker.client.topics import create_topic
-from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol import ErrorCode, KafkaError, TopicPartition
 
 # What `Cluster.administer` raises.
 ADMIN_ERRORS = (errors.ClientError, KafkaError)
@@ -111,7 +111,7 @@ class Run:
                 raise Stuck(kind, str(found))
             await asyncio.sleep(POLL_S)
 
-    def partitions(self, *topics: str) -> list[Partition]:
+    def partitions(self, *topics: str) -> list[TopicPartition]:
         """Of these topics, or of all."""
         return [(name, index) for name in topics or self.topics for index in range(self.topics[name].partitions)]
 

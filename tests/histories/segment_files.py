@@ -10,7 +10,8 @@ from pathlib import Path
 
 from kafka.record.default_records import DefaultRecordBatch
 
-from histories.history import Partition, Record
+from histories.history import Record
+from millstream.protocol import TopicPartition
 
 # Base offset, and the length of the rest of the batch.
 PREFIX = struct.Struct(">qi")
@@ -31,7 +32,7 @@ class Replica:
     damage: list[str] = field(default_factory=list)
 
 
-def read_replica(directory: Path, partition: Partition) -> Replica:
+def read_replica(directory: Path, partition: TopicPartition) -> Replica:
     """Raises FileNotFoundError if a running node removes a file meanwhile."""
     files = segments(directory)
     replica = Replica(start=int(files[0].stem) if files else 0)
@@ -79,6 +80,6 @@ def _undamaged_batches(file: Path, replica: Replica) -> Iterator[bytes]:
         replica.damage.append(f"{file} at position {reached}")
 
 
-def _record(partition: Partition, stored) -> Record:
+def _record(partition: TopicPartition, stored) -> Record:
     texts = (dict(stored.headers).get("id", b""), stored.key, stored.value)
     return Record(partition, stored.offset, *(None if data is None else bytes(data).decode() for data in texts))

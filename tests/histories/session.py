@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from histories.clients import ClientError, ClientProgram
-from histories.history import OffsetCommit, Outcome, Partition, Poll, Record, Send, Transaction
+from histories.history import OffsetCommit, Outcome, Poll, Record, Send, Transaction
+from millstream.protocol import TopicPartition
 
 if TYPE_CHECKING:
     from histories.run import Run
@@ -20,7 +21,7 @@ _numbers = itertools.count(1)
 class Draft(NamedTuple):
     """A record to send. Its value is its id and `size` more characters. Without a size, it is a tombstone."""
 
-    partition: Partition
+    partition: TopicPartition
     key: str
     size: int | None = 0
 
@@ -125,15 +126,15 @@ class Session:
         poll.outcome = Outcome.FAILED if poll.error and not poll.records else Outcome.OK
         return poll.records
 
-    async def commit(self, partition: Partition, offset: int) -> None:
+    async def commit(self, partition: TopicPartition, offset: int) -> None:
         commit = OffsetCommit(process=self.name, group=self.settings["group"], partition=partition, offset=offset)
         with self._run.recording(commit):
             await self.ask("commit", offsets=positions({partition: offset}))
 
 
-def position(partition: Partition) -> dict[str, Any]:
+def position(partition: TopicPartition) -> dict[str, Any]:
     return {"topic": partition[0], "partition": partition[1]}
 
 
-def positions(offsets: dict[Partition, int]) -> list[dict[str, Any]]:
+def positions(offsets: dict[TopicPartition, int]) -> list[dict[str, Any]]:
     return [{**position(partition), "offset": offset} for partition, offset in offsets.items()]

@@ -2,7 +2,6 @@
 
 import json
 import re
-import time
 import urllib.error
 import urllib.request
 from datetime import UTC, datetime, timedelta
@@ -13,13 +12,13 @@ from confluent_kafka import Producer
 from support.faults.small_disk import mounted
 from support.processes.broker_process import BrokerProcess
 from support.processes.ports import free_ports
+from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
 
 pytestmark = pytest.mark.slow
 
 TIMEOUT_S = 60.0
-POLL_S = 0.02
 
 
 def get(node, path):
@@ -80,10 +79,7 @@ def test_full_disk_is_reported_until_there_is_space_again(tmp_path, capfd):
             assert get(node, "/health/safe-to-stop")[0] == 200
 
             disk.free()
-            deadline = time.monotonic() + TIMEOUT_S
-            while get(node, "/health/ready")[0] != 200:
-                assert time.monotonic() < deadline
-                time.sleep(POLL_S)  # polls another process
+            wait_until(lambda: get(node, "/health/ready")[0] == 200, "the node is ready again")
             producer = Producer({"bootstrap.servers": node.bootstrap})
             producer.produce("orders", b"x")
             assert producer.flush(TIMEOUT_S) == 0

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import contextlib
 
-from histories.history import Deletion, Partition
+from histories.history import Deletion
 from histories.plan import Feature
 from histories.run import ADMIN_ERRORS
 from millstream.broker.client.offsets import end_offsets
 from millstream.broker.client.records import delete_records
+from millstream.protocol import TopicPartition
 
 DISTANCES_FROM_THE_END = (0, 1, 2, 3, 5, 10, 30)
 
@@ -26,7 +27,7 @@ class Deletions(Feature):
             with contextlib.suppress(*ADMIN_ERRORS):
                 await self._delete(self.random.choice(partitions))
 
-    async def _delete(self, partition: Partition) -> None:
+    async def _delete(self, partition: TopicPartition) -> None:
         ends = await self.run.cluster.administer(lambda client: end_offsets(client, [partition]))
         offset = max(0, ends[partition] - self.random.choice(DISTANCES_FROM_THE_END))
         with self.run.recording(Deletion(partition=partition, offset=offset)):

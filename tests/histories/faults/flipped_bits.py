@@ -10,10 +10,10 @@ from typing import ClassVar
 
 from histories.actors import fork, together, transact, write
 from histories.cluster import Broker, Shape
-from histories.history import Partition
 from histories.plan import Feature
 from histories.run import ADMIN_ERRORS
 from histories.segment_files import batches, read_replica, segments
+from millstream.protocol import TopicPartition
 
 TOPIC = "archive"
 # Positions in a batch. No checksum covers the base offset and the length, or the leader epoch after them.
@@ -51,7 +51,7 @@ class FlippedBits(Feature):
                 if len(directories) > 1 and not damage and (closed := segments(self.random.choice(directories))[:-1]):
                     self._flip(self.random.choice(closed))
 
-    async def _replicas(self, partition: Partition) -> tuple[list[Path], list[str]]:
+    async def _replicas(self, partition: TopicPartition) -> tuple[list[Path], list[str]]:
         """The directories of the replicas that are in sync, and the damage in those of all replicas."""
         cluster = self.run.cluster
         [topic] = await cluster.administer(lambda client: client.topics([TOPIC]))

@@ -7,10 +7,10 @@ from functools import partial
 
 from histories.cluster import NODE_ID_STEP, Broker, Shape
 from histories.ending import wait_until_in_sync
-from histories.history import Partition
 from histories.plan import Feature
 from histories.run import ADMIN_ERRORS
 from millstream.broker.client.reassignments import elect_leaders, reassign
+from millstream.protocol import TopicPartition
 
 
 class Moves(Feature):
@@ -39,7 +39,7 @@ class Moves(Feature):
         await self._reassign(kept)
         await self._reassign({each: own + [id for id in ids if id not in own][:1] for each, own in kept.items()})
 
-    async def _reassign(self, replicas: dict[Partition, list[int]]) -> None:
+    async def _reassign(self, replicas: dict[TopicPartition, list[int]]) -> None:
         move = partial(reassign, replicas=replicas)
         with self.run.event(f"move {replicas}"):
             await self.run.until_none("move is refused", lambda: self.run.cluster.administer(move))

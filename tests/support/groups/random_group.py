@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from millstream.protocol.errors import ErrorCode
+from support.groups.heartbeats import JOIN, LEAVE_FOR_NOW
 from support.groups.world import GroupWorld
 
 GROUP = "g"
@@ -63,6 +64,14 @@ class RandomGroup:
         if group is not None:
             assert self.replicated(copy) == self.replicated(group)
 
+    def check_epochs(self, group: Any) -> None:
+        assert group.assignment_epoch <= group.epoch
+        for member_id, member in group.members.items():
+            assert member.epoch <= group.assignment_epoch
+            if member.epoch > JOIN:
+                assert member.epoch >= self.epochs.get(member_id, 0), "the epoch of a member fell"
+                self.epochs[member_id] = member.epoch
+
     # --- steps -------------------------------------------------------------------------------------------------------
 
     def any_client(self) -> Any:
@@ -91,6 +100,14 @@ class RandomGroup:
         client = self.any_client()
         if client is not None:
             self.clients.remove(client)
+
+    def return_static(self) -> None:
+        client = self.any_client()
+        if client is None or client.instance is None or client.leave(LEAVE_FOR_NOW):
+            return
+        if self.random.random() < 0.5:
+            client.member_id = self.new_name()
+        self.drop_if_fenced(client, client.heartbeat())
 
     def pass_time(self) -> None:
         self.world.advance(self.random.choice((100, 2_000, 20_000, 50_000)))

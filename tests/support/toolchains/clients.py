@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 from pathlib import Path
 
 from support.toolchains.client_process import ClientProcess
@@ -22,14 +21,6 @@ def start(client: str, environment: dict[str, str] | None = None) -> ClientProce
         "rskafka": rskafka,
     }[client]()
     return ClientProcess(command, environment)
-
-
-# The Python clients only have the operations for steady load.
-PYTHON_LOADS = ("librdkafka", "librdkafka-idempotent", "kafka-python", "aiokafka")
-
-
-def python_load(client: str) -> ClientProcess:
-    return ClientProcess([sys.executable, str(SOURCES / "python" / "steady_load.py"), client])
 
 
 def node(script: str) -> list[str]:

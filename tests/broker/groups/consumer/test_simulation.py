@@ -18,7 +18,7 @@ from dataclasses import replace
 import pytest
 from support.exhaustive import mostly_exhaustive
 from support.groups import GroupWorld
-from support.groups.heartbeats import JOIN, LEAVE_FOR_NOW, REBALANCE_TIMEOUT_MS, HeartbeatClient
+from support.groups.heartbeats import JOIN, REBALANCE_TIMEOUT_MS, HeartbeatClient
 from support.groups.random_group import CLIENTS_MAX, GROUP, RandomGroup
 
 from millstream.broker.groups.common.group import AssignedGroup
@@ -91,14 +91,6 @@ class Scenario(RandomGroup):
         self.clients.append(client)
         self.drop_if_fenced(client, client.heartbeat())
 
-    def return_static(self) -> None:
-        client = self.any_client()
-        if client is None or client.instance is None or client.leave(LEAVE_FOR_NOW):
-            return
-        if self.random.random() < 0.5:
-            client.member_id = self.new_name()
-        self.drop_if_fenced(client, client.heartbeat())
-
     def subscribe(self) -> None:
         client = self.any_client()
         if client is None or client.epoch == JOIN:
@@ -143,14 +135,6 @@ class Scenario(RandomGroup):
         readers = [client for client in self.clients if client.epoch != JOIN and client.member_id in group.members]
         read = Counter(partition for client in readers for partition in client.owned | client.giving_up)
         assert all(count == 1 for count in read.values()), "two clients read a partition"
-
-    def check_epochs(self, group: ConsumerGroup) -> None:
-        assert group.assignment_epoch <= group.epoch
-        for member_id, member in group.members.items():
-            assert member.epoch <= group.assignment_epoch
-            if member.epoch > JOIN:
-                assert member.epoch >= self.epochs.get(member_id, 0), "the epoch of a member fell"
-                self.epochs[member_id] = member.epoch
 
     def check_stable(self, group: ConsumerGroup) -> None:
         assert {name: member.assigned.keys() for name, member in group.members.items()} == {

@@ -20,7 +20,6 @@ from support.groups import GroupWorld
 from support.groups.random_group import CLIENTS_MAX, GROUP, RandomGroup
 from support.groups.streams import (
     JOIN,
-    LEAVE_FOR_NOW,
     REBALANCE_TIMEOUT_MS,
     StreamsClient,
     subtopology,
@@ -81,14 +80,6 @@ class Scenario(RandomGroup):
         self.clients.append(client)
         self.drop_if_fenced(client, client.heartbeat())
 
-    def return_static(self) -> None:
-        client = self.any_client()
-        if client is None or client.instance is None or client.leave(LEAVE_FOR_NOW):
-            return
-        if self.random.random() < 0.5:
-            client.member_id = self.new_name()
-        self.drop_if_fenced(client, client.heartbeat())
-
     def change_standbys(self) -> None:
         self.world.group_configs[GROUP] = {"streams.num.standby.replicas": str(self.random.randint(0, 2))}
 
@@ -121,14 +112,6 @@ class Scenario(RandomGroup):
         self.check_epochs(group)
         if group.state is ReconcilingGroupState.STABLE:
             self.check_stable(group)
-
-    def check_epochs(self, group: StreamsGroup) -> None:
-        assert group.assignment_epoch <= group.epoch
-        for member_id, member in group.members.items():
-            assert member.epoch <= group.assignment_epoch
-            if member.epoch > JOIN:
-                assert member.epoch >= self.epochs.get(member_id, 0), "the epoch of a member fell"
-                self.epochs[member_id] = member.epoch
 
     def check_stable(self, group: StreamsGroup) -> None:
         held = {name: member.assigned.keys() for name, member in group.members.items()}

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 from support.processes.ports import free_run_of_ports
-from support.waiting import pause
+from support.waiting import wait_until
 
 from millstream.broker.client.client import Bootstrap, Client
 from millstream.broker.config import BrokerConfig
@@ -63,10 +62,7 @@ def test_example_files_start_a_cluster(capsys: pytest.CaptureFixture[str], tmp_p
             assert node.stdout is not None
             assert node.stdout.readline().startswith(b"{")
         # A node is ready before it has seen the registration of the last one.
-        deadline = time.monotonic() + WAIT_S
-        while brokers_seen_by(first_port) != [1, 2, 3]:
-            assert time.monotonic() < deadline, "the nodes did not form one cluster"
-            pause()
+        wait_until(lambda: brokers_seen_by(first_port) == [1, 2, 3], "the nodes form one cluster")
     finally:
         for node in nodes:
             node.kill()
