@@ -9,6 +9,7 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.errors import check
 from millstream.broker.security import Acl, AclEffect, Operation, PatternType, Resource, word_of
 from millstream.protocol.messages.acls import (
+    ANY,
     AclCreation,
     AclDescription,
     CreateAclsRequest,
@@ -21,10 +22,6 @@ from millstream.protocol.messages.acls import (
     DescribeAclsResponse,
 )
 
-# Values for ACL filters. ANY matches every value of a field. MATCH selects every pattern that applies to a resource
-# name.
-ANY = 1
-MATCH = 2
 EVERYTHING = DeleteAclsFilter(
     resource_type_filter=ANY,
     resource_name_filter=None,

@@ -15,7 +15,12 @@ from typing import TYPE_CHECKING, TypeVar
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
 from millstream.broker.client.errors import ClientError, TimedOut, UnknownTopic, Unreachable, check
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
-from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
+from millstream.protocol.messages.find_coordinator import (
+    GROUP_KEY,
+    TRANSACTION_KEY,
+    FindCoordinatorRequest,
+    FindCoordinatorResponse,
+)
 from millstream.protocol.messages.metadata import (
     MetadataRequest,
     MetadataRequestTopic,
@@ -34,9 +39,6 @@ _TOPIC_NAME_RULE = "this is not a valid name. A name has up to 249 ASCII letters
 # attempt took.
 UNREACHABLE_PAUSE_FACTOR = 4
 
-# Key types of FindCoordinator.
-GROUP_KEY = 0
-TRANSACTION_KEY = 1
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")

@@ -40,9 +40,9 @@ from millstream.broker.client.producer import Producer
 from millstream.broker.client.share_groups import share_offsets
 from millstream.protocol import KafkaError, TopicPartition
 from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.messages.share_groups import DEAD_LETTER_HEADER_PREFIX
 from millstream.protocol.records import Header, Record
 
-HEADER_PREFIX = "__dlq.errors."
 # The headers of a record that a redrive has written back to its topic: how often it was written back, and the position
 # of its last dead letter.
 COUNT_HEADER, FROM_HEADER = "redrive-count", "redrive-from"
@@ -380,7 +380,9 @@ def letter_of(queue: TopicPartition, record: Record, group: str) -> DeadLetter |
     """Parse a dead letter. None if the record is no dead letter of this group."""
     # The original record may have had headers with the same names as those that describe the dead letter. The
     # original's headers come first, so the dead letter's own headers overwrite them in this dict.
-    values = {key.removeprefix(HEADER_PREFIX): value or b"" for key, value in record.headers if _is_own(key)}
+    values = {
+        key.removeprefix(DEAD_LETTER_HEADER_PREFIX): value or b"" for key, value in record.headers if _is_own(key)
+    }
     try:
         if values["group"].decode() != group:
             return None
@@ -402,11 +404,13 @@ def _is_letter_for(letter: Record, timestamp: int) -> bool:
 
     The original is normally no newer than its dead letter. It can seem newer if its producer's clock was ahead, so a
     record also matches if its timestamp equals the one in the letter's header."""
-    return timestamp <= letter.timestamp or (f"{HEADER_PREFIX}timestamp", b"%d" % timestamp) in letter.headers
+    return (
+        timestamp <= letter.timestamp or (f"{DEAD_LETTER_HEADER_PREFIX}timestamp", b"%d" % timestamp) in letter.headers
+    )
 
 
 def _is_own(header: str) -> bool:
-    return header.startswith(HEADER_PREFIX)
+    return header.startswith(DEAD_LETTER_HEADER_PREFIX)
 
 
 def _delays_all(client: Client, group: str) -> bool:

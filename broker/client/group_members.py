@@ -9,12 +9,13 @@ from typing import Any, NamedTuple
 from millstream.protocol import ApiKey, ProtocolError, Request, Response
 from millstream.protocol.messages import consumer_groups, share_groups, streams_groups
 from millstream.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, decode_embedded
-from millstream.protocol.messages.groups import DescribedGroup
-
-CLASSIC_PROTOCOL = "classic"
-CONSUMER_PROTOCOL = "consumer"
-SHARE_PROTOCOL = "share"
-STREAMS_PROTOCOL = "streams"
+from millstream.protocol.messages.groups import (
+    CLASSIC_PROTOCOL,
+    CONSUMER_PROTOCOL,
+    SHARE_PROTOCOL,
+    STREAMS_PROTOCOL,
+    DescribedGroup,
+)
 
 
 @dataclass(frozen=True, slots=True)

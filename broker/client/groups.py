@@ -10,13 +10,7 @@ from typing import Any
 from millstream.broker.client.client import Client
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import check
-from millstream.broker.client.group_members import (
-    NEWER_PROTOCOLS,
-    SHARE_PROTOCOL,
-    Member,
-    classic_members_of,
-    members_of,
-)
+from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
 from millstream.protocol.messages.committed_offsets import (
@@ -26,6 +20,7 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteResponse,
 )
 from millstream.protocol.messages.groups import (
+    SHARE_PROTOCOL,
     DeleteGroupsRequest,
     DeleteGroupsResponse,
     DescribeGroupsRequest,

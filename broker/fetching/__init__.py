@@ -5,10 +5,9 @@ from millstream.broker.fetching.delayed_fetch import FetchWait
 from millstream.broker.fetching.remote_fetch import RemoteFetch
 from millstream.broker.fetching.replica_selection import replica_selector
 from millstream.broker.fetching.replica_sessions import Follower, ReplicaSessions
-from millstream.broker.fetching.sessions import NO_SESSION, FetchSession, FetchSessions, FetchTarget
+from millstream.broker.fetching.sessions import FetchSession, FetchSessions, FetchTarget
 
 __all__ = [
-    "NO_SESSION",
     "RECORD_BATCH_MIN_VERSION",
     "Collector",
     "FetchLimits",

@@ -18,13 +18,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
-from millstream.broker.fetching.sessions import EPOCH_MAX, INITIAL_EPOCH, NO_SESSION
 from millstream.broker.partition import Partition
 from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
 from millstream.broker.request import Deferred
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
+    EPOCH_MAX,
+    INITIAL_EPOCH,
+    NO_SESSION,
     FetchableTopicResponse,
     FetchPartition,
     FetchRequest,

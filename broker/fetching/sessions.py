@@ -15,12 +15,16 @@ from dataclasses import dataclass, field
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, PartitionData
+from millstream.protocol.messages.fetch import (
+    EPOCH_MAX,
+    FINAL_EPOCH,
+    INITIAL_EPOCH,
+    NO_SESSION,
+    FetchPartition,
+    FetchRequest,
+    PartitionData,
+)
 
-NO_SESSION = 0
-INITIAL_EPOCH = 0
-FINAL_EPOCH = -1
-EPOCH_MAX = 2**31 - 1
 EVICTABLE_AFTER_MS = 120_000
 # The most partitions in all sessions together, which bounds their memory. The size of the cluster is no bound, because
 # clients can also name partitions that do not exist.

@@ -11,7 +11,6 @@ from millstream.broker.coordination import Reply
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.classic.group import ClassicGroup, describe
 from millstream.broker.groups.common.group import AssignedGroup
-from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 from millstream.broker.groups.consumer.assignment import preferred_assignor
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.consumer.group import describe as describe_consumer_group
@@ -23,6 +22,9 @@ from millstream.broker.groups.shard import GroupShard
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.consumer_groups import DescribedGroup as ConsumerGroupDescription
 from millstream.protocol.messages.groups import (
+    CONSUMER_PROTOCOL,
+    SHARE_PROTOCOL,
+    STREAMS_PROTOCOL,
     DeletableGroupResult,
     DescribedGroup,
     ListedGroup,

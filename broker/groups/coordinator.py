@@ -21,7 +21,6 @@ from millstream.broker.coordination import CoordinatorPartition, TransactionalPr
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.groups.administration import GroupAdministration
 from millstream.broker.groups.classic.requests import ClassicGroups
-from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.groups.consumer.heartbeat import ConsumerGroups
 from millstream.broker.groups.group import Group, Topics
 from millstream.broker.groups.offset_requests import GroupOffsets
@@ -30,6 +29,7 @@ from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.metadata import CONSUMER_OFFSETS
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.records import ControlType
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from millstream.broker.coordination import NO_TRANSACTION, TimerKey, Transaction
 from millstream.broker.groups.classic import rebalance, timers
 from millstream.broker.groups.classic.group import ClassicGroup, GroupState
 from millstream.broker.groups.common.group import AssignedGroup
-from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, SHARE_PROTOCOL, Part, PartRecord
+from millstream.broker.groups.common.records import Part, PartRecord
 from millstream.broker.groups.consumer.conversion import downgrade_if_possible
 from millstream.broker.groups.consumer.group import ConsumerGroup
 from millstream.broker.groups.group import Topics
@@ -26,6 +26,7 @@ from millstream.broker.groups.records import (
     decode_record,
     encode_record,
 )
+from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL
 from millstream.protocol.records import ControlType
 
 logger = logging.getLogger(__name__)

@@ -16,7 +16,6 @@ Unlike Kafka:
 from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.groups.common.records import CONSUMER_PROTOCOL
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
 from millstream.broker.metadata import GROUP_VERSION, finalized
@@ -27,6 +26,7 @@ from millstream.protocol.messages.consumer_groups import (
     ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse,
 )
+from millstream.protocol.messages.groups import CONSUMER_PROTOCOL
 
 
 async def handle(

@@ -33,7 +33,6 @@ from typing import Any
 
 from millstream.broker.event_loop.slices import Slices, Steps, finish
 from millstream.broker.fetching import (
-    NO_SESSION,
     RECORD_BATCH_MIN_VERSION,
     Collector,
     FetchLimits,
@@ -53,6 +52,7 @@ from millstream.broker.request import Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
+    NO_SESSION,
     FetchableTopicResponse,
     FetchRequest,
     FetchResponse,

@@ -21,12 +21,16 @@ from millstream.broker.metadata import CONSUMER_OFFSETS, NO_LEADER, SHARE_GROUP_
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, CLUSTER_NAME, DESCRIBE_GROUP, DESCRIBE_TRANSACTIONAL_ID
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
+from millstream.protocol.messages.find_coordinator import (
+    GROUP_KEY,
+    SHARE_KEY,
+    TRANSACTION_KEY,
+    Coordinator,
+    FindCoordinatorRequest,
+    FindCoordinatorResponse,
+)
 
 BATCHED_KEYS_MIN_VERSION = 4
-GROUP_KEY = 0
-TRANSACTION_KEY = 1
-SHARE_KEY = 2
 SHARE_KEY_MIN_VERSION = 6
 TOPICS = {GROUP_KEY: CONSUMER_OFFSETS, TRANSACTION_KEY: TRANSACTION_STATE, SHARE_KEY: SHARE_GROUP_STATE}
 PERMISSION_FOR = {

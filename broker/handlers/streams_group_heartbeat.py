@@ -20,7 +20,6 @@ from collections.abc import Iterable, Sequence
 
 from millstream.broker.controller import NewTopic
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.groups.common.records import STREAMS_PROTOCOL
 from millstream.broker.groups.streams.heartbeat import StreamsGroups
 from millstream.broker.groups.streams.topology import StatusCode
 from millstream.broker.handler_support import Services
@@ -30,6 +29,7 @@ from millstream.broker.metadata import STREAMS_VERSION, finalized, name_some
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, READ_GROUP
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.groups import STREAMS_PROTOCOL
 from millstream.protocol.messages.streams_groups import (
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,

@@ -7,10 +7,16 @@ from dataclasses import dataclass
 
 from millstream.broker.partition import Partition
 from millstream.protocol import TopicIdPartition
-from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
-
-EPOCH_MAX = 2**31 - 1
-NO_SESSION = 0
+from millstream.protocol.messages.fetch import (
+    EPOCH_MAX,
+    INITIAL_EPOCH,
+    NO_SESSION,
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    ForgottenTopic,
+    ReplicaState,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +34,7 @@ class FetchSessionHandler:
     def __init__(self, node_id: int, broker_epoch: int) -> None:
         self._replica = ReplicaState(replica_id=node_id, replica_epoch=broker_epoch)
         self.session_id = NO_SESSION
-        self._epoch = 0
+        self._epoch = INITIAL_EPOCH
         self._fetched: set[TopicIdPartition] = set()
         self._forgotten: dict[TopicIdPartition, None] = {}
 

@@ -9,6 +9,7 @@ from ipaddress import IPv6Address, ip_address, ip_network
 import msgspec
 
 from millstream.broker.security.permissions import Operation, Resource
+from millstream.protocol.messages.acls import ANY, MATCH
 
 # Wildcards: the first matches any principal, the second any host or resource name.
 ANY_PRINCIPAL = "User:*"
@@ -94,12 +95,6 @@ def host_problem(written: str) -> str | None:
     if isinstance(network.network_address, IPv6Address) and network.network_address.ipv4_mapped is not None:
         return f"'{written}' is a network of IPv4 addresses: write it as one, such as 10.0.0.0/8"
     return None
-
-
-# Values that occur only in filters. ANY matches every resource type, pattern type, operation or effect. For name,
-# principal and host, None does that.
-ANY = 1
-MATCH = 2
 
 
 class AclFilter(msgspec.Struct, frozen=True):

@@ -36,6 +36,7 @@ from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueu
 from millstream.broker.share_partitions.log_reader import UNPACKED_BYTES_MAX, require_intact
 from millstream.broker.share_partitions.record_locks import DeadRecords, Reason, dead_records
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.share_groups import DEAD_LETTER_HEADER_PREFIX
 from millstream.protocol.records import (
     RECORD_BATCH_HEADER_SIZE,
     Compression,
@@ -58,7 +59,6 @@ ATTEMPTS_MAX = 5
 # Extra bytes to allow for each record when a batch's size is estimated. A record's offset and length can take more
 # bytes in a large batch than in a batch of its own.
 RECORD_MARGIN_BYTES = 8
-HEADER_PREFIX = "__dlq.errors."
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,7 +247,7 @@ class DeadLetters:
                     original = originals.records.get(offset)
                     if original is not None:
                         if original.timestamp > now_ms:
-                            own.append((f"{HEADER_PREFIX}timestamp", b"%d" % original.timestamp))
+                            own.append((f"{DEAD_LETTER_HEADER_PREFIX}timestamp", b"%d" % original.timestamp))
                         key, value = (original.key, original.value) if has_record else (None, None)
                         headers = [*original.headers, *own] if has_headers else own
                         copied = Record(len(letters), now_ms, key, value, headers)
@@ -277,7 +277,7 @@ class DeadLetters:
             "delivery.count": dead.delivery_count,
             "message": dead.reason,
         }
-        return [(HEADER_PREFIX + name, str(value).encode()) for name, value in values.items()]
+        return [(DEAD_LETTER_HEADER_PREFIX + name, str(value).encode()) for name, value in values.items()]
 
     async def _read(self, offset: int) -> _Originals:
         """The batch with this offset. It has no records if they were deleted. Raises NotWritten."""

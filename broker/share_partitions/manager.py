@@ -19,8 +19,6 @@ from millstream.broker.share_partitions.dead_letters import WaitingLetters
 from millstream.broker.share_partitions.deletion_watch import DeletionWatch
 from millstream.broker.share_partitions.fetch import FetchCall, FetchSender, refused_later
 from millstream.broker.share_partitions.sessions import (
-    FINAL_EPOCH,
-    INITIAL_EPOCH,
     RENEW_MIN_VERSION,
     Batches,
     Outcome,
@@ -32,6 +30,7 @@ from millstream.broker.share_partitions.share_partition import FetchLimits, Jobs
 from millstream.broker.share_partitions.table import SharePartitionTable
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.fetch import FINAL_EPOCH, INITIAL_EPOCH
 from millstream.protocol.messages.share_fetch import ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse
 
 # The share acquire mode in which a member never gets more than max_records (KIP-1206).

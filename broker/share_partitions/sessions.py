@@ -25,6 +25,7 @@ from millstream.broker.share_partitions.table import SharePartitionTable
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_fetch
+from millstream.protocol.messages.fetch import EPOCH_MAX, FINAL_EPOCH, INITIAL_EPOCH
 
 MEMBER_ID_LENGTH_MAX = 36
 # How many partitions of one request store their acknowledgements at the same time.
@@ -35,9 +36,6 @@ Outcome: TypeAlias = KafkaError | None
 Batches: TypeAlias = Sequence[share_fetch.AcknowledgementBatch]
 # The first version of ShareFetch and ShareAcknowledge in which members may renew locks.
 RENEW_MIN_VERSION = 2
-INITIAL_EPOCH = 0
-FINAL_EPOCH = -1
-EPOCH_MAX = 2**31 - 1
 # The maximum number of partitions in all sessions together. The cluster does not bound it, because clients can
 # name partitions that do not exist.
 PARTITIONS_MAX = 1_000_000

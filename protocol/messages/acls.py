@@ -21,6 +21,11 @@ from millstream.protocol.schema import (
     field,
 )
 
+# Values that occur only in filters. ANY matches every resource type, pattern type, operation or effect. For name,
+# principal and host, None does that. MATCH selects every pattern that applies to a resource name.
+ANY = 1
+MATCH = 2
+
 
 class DescribeAclsRequest(Request, api=ApiKey.DESCRIBE_ACLS, versions=(0, 3), flexible_since=2):
     resource_type_filter: Int8 = 0

@@ -39,6 +39,14 @@ from millstream.protocol.schema import (
     field,
 )
 
+# The session id of a fetch without a session (KIP-227).
+NO_SESSION = 0
+# Epochs of fetch sessions and share sessions. INITIAL_EPOCH opens a session, and FINAL_EPOCH closes it.
+# After EPOCH_MAX comes 1.
+INITIAL_EPOCH = 0
+FINAL_EPOCH = -1
+EPOCH_MAX = 2**31 - 1
+
 
 class FetchRequest(Request, api=ApiKey.FETCH, versions=(0, 18), flexible_since=12):
     cluster_id: NullableString = field(since=12, tag=0, default=None)

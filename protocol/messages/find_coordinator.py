@@ -23,6 +23,11 @@ from millstream.protocol.schema import (
     field,
 )
 
+# Values of `key_type`.
+GROUP_KEY = 0
+TRANSACTION_KEY = 1
+SHARE_KEY = 2
+
 
 class FindCoordinatorRequest(Request, api=ApiKey.FIND_COORDINATOR, versions=(0, 6), flexible_since=3):
     key: String = field(until=3)

@@ -17,6 +17,12 @@ from millstream.protocol.schema import (
     field,
 )
 
+# Names of group protocols (KIP-848).
+CLASSIC_PROTOCOL = "classic"
+CONSUMER_PROTOCOL = "consumer"
+SHARE_PROTOCOL = "share"
+STREAMS_PROTOCOL = "streams"
+
 
 class JoinGroupRequest(Request, api=ApiKey.JOIN_GROUP, versions=(0, 9), flexible_since=6):
     """JoinGroup (API key 11): join a classic group, or rejoin it for the next generation.

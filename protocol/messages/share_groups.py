@@ -23,6 +23,9 @@ from millstream.protocol.schema import (
     field,
 )
 
+# The prefix of the record headers that say where a dead letter came from, and why.
+DEAD_LETTER_HEADER_PREFIX = "__dlq.errors."
+
 
 class ShareGroupHeartbeatRequest(Request, api=ApiKey.SHARE_GROUP_HEARTBEAT, versions=(1, 1), flexible_since=0):
     """ShareGroupHeartbeat (API key 76): join, stay in or leave a share group (KIP-932).

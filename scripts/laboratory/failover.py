@@ -21,6 +21,7 @@ from millstream.broker.tools.bench.results import SilentObserver
 from millstream.broker.tools.bench.run import prepare_topic, run_produce
 from millstream.broker.tools.bench.window import LONG_GAP_NS, NS_PER_S
 from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.produce import ACKS_ALL
 
 # Seconds with acknowledgements before the next kill or start.
 _STEADY_S = 2
@@ -32,7 +33,7 @@ CATCH_UP_LIMIT_S = 120.0
 def fail_over(turn: Turn) -> Figures:
     """Kill the leader once. `gap_s` is the longest time without an acknowledgement."""
     assert isinstance(turn.server, ClusterServers), "a failover needs a cluster"
-    writers = {"concurrency": 16, "payload_pattern": "events", "acks": -1}
+    writers = {"concurrency": 16, "payload_pattern": "events", "acks": ACKS_ALL}
     options = turn.options(**writers, replication_factor=3, duration_s=GAP_LIMIT_S + CATCH_UP_LIMIT_S)
     killer = LeaderKiller(turn.server, turn.topic, kills=1)
     with closing(new_client(turn.server.bootstrap)) as client:

@@ -30,6 +30,7 @@ from millstream.broker.tools.bench.payload import EVENTS_MAX
 from millstream.broker.tools.bench.results import BenchResult, SilentObserver
 from millstream.broker.tools.bench.run import prepare_topic, run_benchmark
 from millstream.protocol.messages.list_offsets import LATEST
+from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Record
 
 # For loads that end after a number of records.
@@ -65,7 +66,7 @@ def replicate(turn: Turn) -> Figures:
     path.write_bytes(b"\n".join(itertools.islice(_large_events(), 1000)))
     topic = {"partitions": 16, "replication_factor": 3, "topic_configs": {"min.insync.replicas": "2"}}
     headers = tuple(f"{name}={value.decode()}" for name, value in make_event(0)[2] if value)
-    writing = {"concurrency": 18, "in_flight": 5, "records_per_request": 16, "acks": -1, "idempotent": True}
+    writing = {"concurrency": 18, "in_flight": 5, "records_per_request": 16, "acks": ACKS_ALL, "idempotent": True}
     _create_topic(turn.options(**topic))
     producers, consumers = Meter(turn.server), Meter(turn.server)
     consuming = turn.options(mode="consume", consumers=4, warmup_s=0.0, duration_s=COUNTED_LIMIT_S + turn.duration_s)

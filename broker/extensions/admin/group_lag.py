@@ -14,9 +14,9 @@ from dataclasses import dataclass, field, replace
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups import GroupCoordinator
-from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.metadata import RESOURCE_GROUP, MetadataImage
 from millstream.protocol import TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 # The most partitions without a committed offset that get a lag, in all groups together. There could be millions if many
 # groups each commit one offset in a topic with many partitions.

@@ -11,7 +11,6 @@ from copy import copy
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_many_configs, list_configured
-from millstream.broker.client.group_members import SHARE_PROTOCOL
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.offsets import committed_offsets
 from millstream.broker.client.share_groups import share_offsets
@@ -27,6 +26,7 @@ from millstream.broker.extensions.mirrors.setting_rules import (
 from millstream.broker.extensions.mirrors.settings import MirrorSettings
 from millstream.protocol import ApiKey, ErrorCode, KafkaError
 from millstream.protocol.config_numbers import ConfigSource, ResourceType
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 KIND = "group setting"
 DEFAULT_PACE = "default of groups"

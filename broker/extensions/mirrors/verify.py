@@ -22,7 +22,6 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.comparing import Log, ProducedCopies, has_same_content
 from millstream.broker.client.configs import describe_topics_configs
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.group_members import SHARE_PROTOCOL
 from millstream.broker.client.groups import list_groups
 from millstream.broker.client.mirrors import TABLE_TOPIC, Skipped
 from millstream.broker.client.offsets import committed_offsets, end_offsets, first_offsets
@@ -53,6 +52,7 @@ from millstream.broker.extensions.mirrors.verify_records import (
 )
 from millstream.broker.metadata_log import uuid_text
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 RECORDS = "records"
 # How many consecutive offsets are compared at each sampled place in a partition: by `verify --sample`, and by a spot

@@ -25,13 +25,8 @@ from importlib import import_module
 from typing import Any
 
 from millstream.protocol import Message, TopicIdPartition
+from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL, STREAMS_PROTOCOL
 from millstream.protocol.versioned import decode_body, decode_versioned, encode_prefixed, encode_versioned
-
-# Names of group protocols (KIP-848).
-CONSUMER_PROTOCOL = "consumer"
-SHARE_PROTOCOL = "share"
-STREAMS_PROTOCOL = "streams"
-
 
 _KEY_VERSION = 0
 _VALUE_VERSION = 0

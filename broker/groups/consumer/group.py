@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, Self
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.reconciliation import ReconcilingGroup
-from millstream.broker.groups.common.records import CONSUMER_PROTOCOL, Part, PartRecord, by_topic
+from millstream.broker.groups.common.records import Part, PartRecord, by_topic
 from millstream.broker.groups.consumer.member import (
     Member,
     Subscription,
@@ -28,6 +28,7 @@ from millstream.protocol.messages.group_records import (
     ConsumerGroupTargetAssignmentMemberValue,
     TopicPartition,
 )
+from millstream.protocol.messages.groups import CONSUMER_PROTOCOL
 
 
 class Resolution(NamedTuple):

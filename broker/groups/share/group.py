@@ -15,7 +15,7 @@ from typing import Any
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.group import AssignedGroup, existing_topics
-from millstream.broker.groups.common.records import SHARE_PROTOCOL, Part, PartRecord, by_topic
+from millstream.broker.groups.common.records import Part, PartRecord, by_topic
 from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.share.member import (
@@ -32,6 +32,7 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
 from millstream.protocol.messages.consumer_groups import DescribedAssignment, DescribedTopicPartitions
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.share_group_records import (
     ShareGroupStatePartitionMetadataValue,
     ShareGroupTargetAssignmentMemberValue,

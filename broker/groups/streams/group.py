@@ -11,7 +11,7 @@ from millstream.broker.coordination import TimerKey
 from millstream.broker.groups.common.group import FIRST_EPOCH
 from millstream.broker.groups.common.member import JOIN_EPOCH
 from millstream.broker.groups.common.reconciliation import ReconcilingGroup, ReconcilingGroupState
-from millstream.broker.groups.common.records import STREAMS_PROTOCOL, Part, PartRecord
+from millstream.broker.groups.common.records import Part, PartRecord
 from millstream.broker.groups.group import Topics
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.streams.member import (
@@ -27,6 +27,7 @@ from millstream.broker.groups.streams.member import (
 from millstream.broker.groups.streams.topology import Layout, input_topics, lay_out, topic_names
 from millstream.broker.metadata import TopicImage
 from millstream.protocol.messages.committed_offsets import OffsetCommitRequest, TxnOffsetCommitRequest
+from millstream.protocol.messages.groups import STREAMS_PROTOCOL
 from millstream.protocol.messages.streams_group_records import (
     LastAssignmentConfig,
     StreamsGroupMetadataValue,

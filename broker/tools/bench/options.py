@@ -14,6 +14,7 @@ from millstream.broker.tools.bench.payload import (
     PAYLOAD_PATTERNS,
     Payload,
 )
+from millstream.protocol.messages.produce import ACKS_ALL
 from millstream.protocol.records import Compression
 
 # Kafka's default of socket.request.max.bytes.
@@ -37,7 +38,7 @@ def parse_duration(text: str) -> float:
 
 
 def parse_acks(text: str) -> int:
-    known = {"0": 0, "1": 1, "-1": -1, "all": -1}
+    known = {"0": 0, "1": 1, "-1": ACKS_ALL, "all": ACKS_ALL}
     if text not in known:
         raise BenchError(f"invalid --acks {text}: use 0, 1 or all")
     return known[text]
@@ -145,7 +146,7 @@ class BenchOptions:
                     raise BenchError(f"{_option(name)} must be at least {least}")
         self._reject_unused_options()
         self._check_payload()
-        if self.idempotent and self.client == "librdkafka" and self.acks != -1:
+        if self.idempotent and self.client == "librdkafka" and self.acks != ACKS_ALL:
             raise BenchError("--idempotent needs --acks all with --client librdkafka")
         if self.client == "raw" and self.mode in ("round-trip", "soak") and self.uses_producer_ids:
             raise BenchError(

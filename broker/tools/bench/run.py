@@ -30,6 +30,7 @@ from millstream.broker.tools.bench.spec import ConnectionPlan, WorkerSpec
 from millstream.broker.tools.bench.verify import Account, Verification, verify
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
+from millstream.protocol.messages.produce import ACKS_ALL
 
 # With acks=0, how long to wait at the end until all records have arrived.
 ACKS_0_WAIT_S = 10.0
@@ -138,7 +139,7 @@ def fill_topic(client: Client, options: BenchOptions, *, should_stop: Callable[[
         records_per_request=max(min(FILL_BATCH_BYTES // options.message_size, count // options.partitions), 1),
         request_timeout_ms=options.request_timeout_ms,
         duration_s=FILL_TIMEOUT_S,
-        acks=-1,
+        acks=ACKS_ALL,
         verify=False,
     )
     load = run_produce(client, writing, SilentObserver(), should_stop=should_stop).load

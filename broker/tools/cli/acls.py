@@ -10,9 +10,7 @@ from typing import Annotated
 import typer
 
 from millstream.broker.client.acls import (
-    ANY,
     CONSUMER_OPERATIONS,
-    MATCH,
     PRODUCER_OPERATIONS,
     NamedResource,
     Row,
@@ -26,7 +24,7 @@ from millstream.broker.security import CLUSTER_NAME, AclEffect, Operation, Patte
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, with_options
 from millstream.broker.tools.cli.output import counted, show_result, show_rows
-from millstream.protocol.messages.acls import DeleteAclsFilter
+from millstream.protocol.messages.acls import ANY, MATCH, DeleteAclsFilter
 
 app = typer.Typer(
     cls=KafkaGroup, no_args_is_help=True, help="List, create and delete access control entries: who may do what."

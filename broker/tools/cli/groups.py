@@ -10,7 +10,6 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.dead_letters import has_redrive_progress
 from millstream.broker.client.errors import ClientError
-from millstream.broker.client.group_members import SHARE_PROTOCOL
 from millstream.broker.client.groups import (
     GroupDescription,
     PartitionLag,
@@ -40,6 +39,7 @@ from millstream.broker.tools.cli.queues import pause, resume, sentences
 from millstream.broker.tools.cli.redrive import redrive
 from millstream.broker.tools.cli.reset_offsets import reset_offsets
 from millstream.protocol import KafkaError, TopicPartition
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 
 app = typer.Typer(
     cls=KafkaGroup,

@@ -10,15 +10,21 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.fetching import sessions as fetch_sessions
 from millstream.broker.fetching.sessions import (
     EVICTABLE_AFTER_MS,
-    FINAL_EPOCH,
-    INITIAL_EPOCH,
     PARTITIONS_FREE,
     FetchSession,
     FetchSessions,
     FetchTarget,
 )
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData
+from millstream.protocol.messages.fetch import (
+    FINAL_EPOCH,
+    INITIAL_EPOCH,
+    FetchPartition,
+    FetchRequest,
+    FetchTopic,
+    ForgottenTopic,
+    PartitionData,
+)
 
 VERSION = 12
 

@@ -6,8 +6,9 @@ import pytest
 
 from millstream.broker.request import Session
 from millstream.broker.share_partitions import sessions as share_sessions
-from millstream.broker.share_partitions.sessions import EPOCH_MAX, PARTITIONS_FREE, ShareSession, ShareSessions
+from millstream.broker.share_partitions.sessions import PARTITIONS_FREE, ShareSession, ShareSessions
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.messages.fetch import EPOCH_MAX
 
 A, B, C = ((b"orders-topic-id!", index) for index in range(3))
 

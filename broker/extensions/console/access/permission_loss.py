@@ -6,7 +6,6 @@ from collections.abc import Collection, Iterable, Sequence
 from ipaddress import ip_network
 from itertools import islice
 
-from millstream.broker.client.acls import MATCH
 from millstream.broker.extensions.console.access.permission_sentences import verb, where, who
 from millstream.broker.security import (
     CLUSTER_OPERATIONS,
@@ -19,6 +18,7 @@ from millstream.broker.security import (
     PatternType,
     Resource,
 )
+from millstream.protocol.messages.acls import MATCH
 
 TOPICS_EXAMINED_MAX = 1000
 NAMES_SHOWN = 5

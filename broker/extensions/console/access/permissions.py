@@ -9,7 +9,7 @@ from enum import IntEnum
 from http import HTTPStatus
 from typing import TypeVar
 
-from millstream.broker.client.acls import EVERYTHING, MATCH, create_request, describe_request, only
+from millstream.broker.client.acls import EVERYTHING, create_request, describe_request, only
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.access.permission_loss import changes_without
 from millstream.broker.extensions.console.access.permission_sentences import (
@@ -29,7 +29,7 @@ from millstream.broker.security import (
     Resource,
     word_of,
 )
-from millstream.protocol.messages.acls import AclDescription, DeleteAclsRequest, DescribeAclsResource
+from millstream.protocol.messages.acls import MATCH, AclDescription, DeleteAclsRequest, DescribeAclsResource
 
 READ_OR_WRITE = (Operation.READ, Operation.WRITE, Operation.ALL)
 

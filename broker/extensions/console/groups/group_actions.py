@@ -18,7 +18,6 @@ from millstream.broker.extensions.console.groups.share_offsets import ALTER_OFFS
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.parameters import OFFSET_MAX
 from millstream.broker.extensions.console.topics.topic_actions import INT32_MAX
-from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import READ_TOPIC
@@ -35,7 +34,7 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequestTopic,
     OffsetDeleteResponse,
 )
-from millstream.protocol.messages.groups import DeleteGroupsRequest, DeleteGroupsResponse
+from millstream.protocol.messages.groups import SHARE_PROTOCOL, DeleteGroupsRequest, DeleteGroupsResponse
 from millstream.protocol.messages.list_offsets import EARLIEST, LATEST
 from millstream.protocol.messages.share_groups import (
     AlterShareGroupOffsetsResponse,

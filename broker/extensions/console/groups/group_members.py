@@ -6,18 +6,12 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from millstream.broker.client.group_members import (
-    CLASSIC_PROTOCOL,
-    NEWER_PROTOCOLS,
-    Member,
-    classic_members_of,
-    members_of,
-)
+from millstream.broker.client.group_members import NEWER_PROTOCOLS, Member, classic_members_of, members_of
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection, PeerUnreachable
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.groups import DescribeGroupsRequest, DescribeGroupsResponse
+from millstream.protocol.messages.groups import CLASSIC_PROTOCOL, DescribeGroupsRequest, DescribeGroupsResponse
 
 # From version 6 on, a group that does not exist is an error instead of the state "Dead".
 DESCRIBE_GROUPS_VERSION = 5

@@ -35,7 +35,7 @@ from millstream.broker.extensions.console.rendering.layout import (
     table,
     text_field,
 )
-from millstream.broker.groups.common.records import SHARE_PROTOCOL, STREAMS_PROTOCOL
+from millstream.protocol.messages.groups import SHARE_PROTOCOL, STREAMS_PROTOCOL
 
 TARGETS = {
     Target.EARLIEST: "At the first message",

@@ -16,7 +16,6 @@ from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.groups.group_members import GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.groups.share_offsets import share_offsets
-from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
@@ -28,7 +27,7 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponse,
     OffsetFetchResponseGroup,
 )
-from millstream.protocol.messages.groups import ListGroupsRequest, ListGroupsResponse
+from millstream.protocol.messages.groups import SHARE_PROTOCOL, ListGroupsRequest, ListGroupsResponse
 
 GROUPS_MAX = 200
 # How many groups one OffsetFetch request names. A larger response would take too long to decode.

@@ -35,7 +35,6 @@ from millstream.broker.extensions.console.rendering.layout import (
 from millstream.broker.extensions.console.topics.settings import change_setting
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.extensions.schemas.value_framing import schema_names
-from millstream.broker.groups.common.records import SHARE_PROTOCOL
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
 from millstream.broker.network.http import HttpError
@@ -43,6 +42,7 @@ from millstream.broker.security import READ_TOPIC
 from millstream.broker.text import count_text
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import KafkaError
+from millstream.protocol.messages.groups import SHARE_PROTOCOL
 from millstream.protocol.messages.share_groups import DescribeShareGroupOffsetsResponse
 
 FAILED_SHOWN = 50

@@ -17,13 +17,13 @@ from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic, deliver, producer
 from support.waiting import wait_until
 
-from millstream.broker.client.client import GROUP_KEY, TRANSACTION_KEY
 from millstream.broker.client.comparing import Log
 from millstream.broker.client.offsets import commit_offsets, committed_offsets
 from millstream.broker.client.records import delete_records
 from millstream.broker.tools.cli.app import run
 from millstream.protocol import ApiKey, ErrorCode
 from millstream.protocol.messages.fetch import FetchResponse
+from millstream.protocol.messages.find_coordinator import GROUP_KEY, TRANSACTION_KEY
 from millstream.protocol.messages.metadata import MetadataResponseBroker
 from millstream.protocol.messages.topics import CreatableTopicResult, CreateTopicsResponse
 from millstream.protocol.messages.transactions import InitProducerIdResponse
