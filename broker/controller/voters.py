@@ -19,7 +19,7 @@ from millstream.broker.controller.proposals import Proposals
 from millstream.broker.event_loop.background import shared
 from millstream.broker.metadata import KRAFT_VERSION, MemberRecord
 from millstream.broker.metadata_log import RaftQuorum
-from millstream.broker.network import PeerUnreachable
+from millstream.broker.network import Address, PeerUnreachable
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import NO_DIRECTORY, Change, ChangeKind
 
@@ -31,8 +31,6 @@ LAG_MAX = 100
 # How long a process is reported after it was refused for using the id of a running node. Such a process tries to join
 # again every few seconds, or less often if it cannot connect to some controllers.
 SECOND_PROCESS_S = 30.0
-
-Address = tuple[str, int]
 
 
 class VoterManager:

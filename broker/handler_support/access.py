@@ -100,6 +100,15 @@ def _how_to_grant(services: Services, context: RequestContext, permission: Permi
     return f". To grant it: millstream acls create --allow {principal} --operation {operation} {resource}"
 
 
+def require_all(
+    services: Services, context: RequestContext, permission: Permission, names: Sequence[str]
+) -> Steps[None]:
+    """Raise KafkaError for the first resource in `names` for which the sender lacks `permission`."""
+    for name in names:
+        require(services, context, permission, name)
+        yield
+
+
 def require_for_any(services: Services, context: RequestContext, permission: Permission) -> None:
     """Check that the sender has `permission` for at least one resource, or its alternative on the cluster (KIP-679).
 

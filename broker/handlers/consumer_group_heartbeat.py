@@ -15,9 +15,8 @@ Unlike Kafka:
 
 from __future__ import annotations
 
-from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import is_allowed, require
+from millstream.broker.handler_support.access import is_allowed, require, require_all
 from millstream.broker.metadata import GROUP_VERSION, finalized
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
@@ -35,7 +34,7 @@ async def handle(
     try:
         check_enabled(services)
         require(services, context, READ_GROUP, request.group_id)
-        await services.slices.run(_check_topics(services, context, request))
+        await services.slices.run(require_all(services, context, DESCRIBE_TOPIC, request.subscribed_topic_names or ()))
     except KafkaError as error:
         return ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
     return await services.groups.consumer.heartbeat(
@@ -59,9 +58,3 @@ def check_enabled(services: Services) -> None:
             "the consumer protocol needs the feature group.version=1: run `millstream features upgrade "
             "group.version=1`",
         )
-
-
-def _check_topics(services: Services, context: RequestContext, request: ConsumerGroupHeartbeatRequest) -> Steps[None]:
-    for topic in request.subscribed_topic_names or ():
-        require(services, context, DESCRIBE_TOPIC, topic)
-        yield

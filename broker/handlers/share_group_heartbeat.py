@@ -6,9 +6,8 @@ Unlike Kafka:
 
 from __future__ import annotations
 
-from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.access import require, require_all
 from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC, READ_GROUP
@@ -22,13 +21,7 @@ async def handle(
     try:
         groups = share_groups(services)
         require(services, context, READ_GROUP, request.group_id)
-        await services.slices.run(_check_topics(services, context, request))
+        await services.slices.run(require_all(services, context, DESCRIBE_TOPIC, request.subscribed_topic_names or ()))
     except KafkaError as error:
         return ShareGroupHeartbeatResponse(error_code=error.code, error_message=error.message)
     return await groups.heartbeat(context, request)
-
-
-def _check_topics(services: Services, context: RequestContext, request: ShareGroupHeartbeatRequest) -> Steps[None]:
-    for topic in request.subscribed_topic_names or ():
-        require(services, context, DESCRIBE_TOPIC, topic)
-        yield

@@ -89,13 +89,13 @@ def _member(member: Member, target: Iterable[AssignedTask]) -> messages.Member:
 def _assignment(tasks: Iterable[AssignedTask]) -> messages.Assignment:
     tasks = tuple(tasks)
     return messages.Assignment(
-        active_tasks=_task_ids(tasks, ACTIVE),
-        standby_tasks=_task_ids(tasks, STANDBY),
-        warmup_tasks=_task_ids(tasks, WARMUP),
+        active_tasks=task_ids(tasks, ACTIVE),
+        standby_tasks=task_ids(tasks, STANDBY),
+        warmup_tasks=task_ids(tasks, WARMUP),
     )
 
 
-def _task_ids(tasks: Iterable[AssignedTask], role: Role) -> list[messages.TaskIds]:
+def task_ids(tasks: Iterable[AssignedTask], role: Role) -> list[messages.TaskIds]:
     return [
         messages.TaskIds(subtopology_id=subtopology_id, partitions=partitions)
         for subtopology_id, partitions in by_subtopology(tasks, role).items()

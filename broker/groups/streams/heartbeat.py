@@ -6,7 +6,7 @@ tasks.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from millstream.broker.config.group_configs import GroupConfig
@@ -26,7 +26,7 @@ from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
 from millstream.broker.groups.streams.assignment import compute_assignment
-from millstream.broker.groups.streams.describe import partitions_by_endpoint
+from millstream.broker.groups.streams.describe import partitions_by_endpoint, task_ids
 from millstream.broker.groups.streams.group import StreamsGroup
 from millstream.broker.groups.streams.member import (
     ACTIVE,
@@ -34,8 +34,6 @@ from millstream.broker.groups.streams.member import (
     WARMUP,
     AssignedTask,
     Member,
-    Role,
-    by_subtopology,
 )
 from millstream.broker.groups.streams.topology import TASKS_MAX, Problem, StatusCode, check_topology
 from millstream.broker.request import RequestContext
@@ -48,7 +46,6 @@ from millstream.protocol.messages.streams_groups import (
     Status,
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
-    TaskIds,
     TopicInfo,
 )
 
@@ -320,9 +317,9 @@ def _answer(
         endpoint_information_epoch=group.endpoints_epoch,
     )
     if _shows_tasks(member, former, heartbeat):
-        response.active_tasks = _task_ids(member.assigned, ACTIVE)
-        response.standby_tasks = _task_ids(member.assigned, STANDBY)
-        response.warmup_tasks = _task_ids(member.assigned, WARMUP)
+        response.active_tasks = task_ids(member.assigned, ACTIVE)
+        response.standby_tasks = task_ids(member.assigned, STANDBY)
+        response.warmup_tasks = task_ids(member.assigned, WARMUP)
     if heartbeat.request.endpoint_information_epoch != group.endpoints_epoch:
         response.partitions_by_user_endpoint = partitions_by_endpoint(group) or None
     return Answer(response, [(topic, layout.partition_counts[topic.name]) for topic in layout.missing])
@@ -357,10 +354,3 @@ def _missing_tags(group: StreamsGroup, member: Member, api_version: int) -> Prob
 
 def _status(problem: Problem) -> Status:
     return Status(status_code=problem.code, status_detail=problem.detail)
-
-
-def _task_ids(tasks: Iterable[AssignedTask], role: Role) -> list[TaskIds]:
-    return [
-        TaskIds(subtopology_id=subtopology_id, partitions=partitions)
-        for subtopology_id, partitions in by_subtopology(tasks, role).items()
-    ]

@@ -57,8 +57,6 @@ Partitions = Annotated[
     typer.Argument(metavar="TOPIC[:PARTITION,...]", help="Topics, or some of their partitions. Default: all."),
 ]
 
-CONFIRMATION = "lose records"
-
 
 @app.command("balance")
 def balance(client: Client, execute: Execute = False, throttle: Throttle = None, as_json: Json = False) -> None:
@@ -253,4 +251,4 @@ def _confirm(partitions: list[TopicPartition]) -> None:
         f"These partitions have no leader: {', '.join(partition_names(partitions))}. The elected replicas may lack "
         "acknowledged records, which are then lost permanently. If you can start a missing node again, do that instead."
     )
-    confirm(CONFIRMATION, otherwise="no leader was elected")
+    confirm(partition_checks.CONFIRMATION, otherwise="no leader was elected")

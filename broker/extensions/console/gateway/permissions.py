@@ -20,6 +20,7 @@ from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import (
     CLUSTER_NAME,
+    DELETE_GROUP,
     DESCRIBE_CLUSTER,
     DESCRIBE_GROUP,
     DESCRIBE_TOPIC,
@@ -44,7 +45,6 @@ from millstream.protocol.messages.replicas import DescribeLogDirsRequest
 from millstream.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 from millstream.protocol.messages.topics import DeleteRecordsRequest
 
-DELETE_GROUP = Permission(Resource.GROUP, Operation.DELETE)
 DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
 DESCRIBE_NODE_SETTINGS = Permission(Resource.CLUSTER, Operation.DESCRIBE_CONFIGS)
 DESCRIBE_TOPIC_SETTINGS = Permission(Resource.TOPIC, Operation.DESCRIBE_CONFIGS)
