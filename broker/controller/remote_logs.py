@@ -1,6 +1,6 @@
 """Rules for remote segments (KIP-405).
 
-Only the leader of a partition may copy and delete, and each request has its leader epoch. So the requests of a former
+Only the leader of a partition may upload and delete, and each request has its leader epoch. So requests of a former
 leader are refused. A leader removes an object from the object store only after the controller has agreed to the
 deletion.
 
@@ -75,7 +75,7 @@ def _check_leader(image: MetadataImage, request: RemoteLogChange) -> None:
         )
 
 
-def _start_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
+def _start_segment_upload(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
     """Decide on START_COPY. A leader uploads one segment of a partition at a time."""
     segment = request.segment
     assert segment is not None, "the handler checks the fields"
@@ -97,7 +97,7 @@ def _continues(log: RemoteLog, segment: RemoteSegment) -> bool:
     return segment.end_offset > log.end_offset and (not log.segments or segment.start_offset == log.end_offset)
 
 
-def _finish_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
+def _finish_segment_upload(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
     records: list[MetadataRecord] = []
     for segment in _chosen(request, log.copying):
         if _continues(log, segment):
@@ -108,7 +108,7 @@ def _finish_copy(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecor
     return records
 
 
-def _abandon_copies(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
+def _abandon_segment_uploads(log: RemoteLog, request: RemoteLogChange) -> list[MetadataRecord]:
     """Decide on ABANDON_COPIES: the uploads were interrupted, so their objects must be deleted."""
     return _delete(request, _chosen(request, log.copying))
 
@@ -206,9 +206,9 @@ def _offsets(request: RemoteLogChange, log_start_offset: int, end_offset: int) -
 
 
 _DECISIONS: Mapping[RemoteChange, Decision] = {
-    RemoteChange.START_COPY: _start_copy,
-    RemoteChange.FINISH_COPY: _finish_copy,
-    RemoteChange.ABANDON_COPIES: _abandon_copies,
+    RemoteChange.START_COPY: _start_segment_upload,
+    RemoteChange.FINISH_COPY: _finish_segment_upload,
+    RemoteChange.ABANDON_COPIES: _abandon_segment_uploads,
     RemoteChange.START_DELETION: _start_deletion,
     RemoteChange.FINISH_DELETION: _finish_deletion,
     RemoteChange.MOVE_START: _move_start,

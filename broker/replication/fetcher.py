@@ -1,4 +1,4 @@
-"""A fetcher: copies partitions from one leader, over one connection and one fetch session.
+"""A fetcher: replicates partitions from one leader, over one connection and one fetch session.
 
     fetch ──request──> leader ──records──> append, write ──durable──> fetch from the new end
 

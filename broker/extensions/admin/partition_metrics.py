@@ -130,12 +130,12 @@ _OF_PARTITIONS: tuple[tuple[str, str, Callable[[Partition, RemoteLog], int]], ..
     (
         "remotecopylagbytes",
         "Bytes in closed segments that were not copied to the object store yet.",
-        lambda partition, remote_log: sum(_sizes_to_copy(partition, remote_log)),
+        lambda partition, remote_log: sum(_sizes_to_upload(partition, remote_log)),
     ),
     (
         "remotecopylagsegments",
         "Closed segments that were not copied to the object store yet.",
-        lambda partition, remote_log: len(_sizes_to_copy(partition, remote_log)),
+        lambda partition, remote_log: len(_sizes_to_upload(partition, remote_log)),
     ),
     (
         "remotelogsizebytes",
@@ -179,7 +179,7 @@ def tiering_families(tiering: Tiering, partitions: Iterable[Partition]) -> Itera
         )
 
 
-def _sizes_to_copy(partition: Partition, remote_log: RemoteLog) -> list[int]:
+def _sizes_to_upload(partition: Partition, remote_log: RemoteLog) -> list[int]:
     log = partition.log
     return [
         segment.size_bytes

@@ -35,9 +35,9 @@ from millstream.broker.extensions.mirrors.origins import find_own
 from millstream.broker.extensions.mirrors.refresh import (
     ALL,
     GROUP_OFFSETS,
-    copy_new_topics,
     copy_the_rest,
     hidden_topics,
+    mirror_new_topics,
     new_topics,
     wanted_topics,
 )
@@ -116,7 +116,7 @@ async def _change_state(mirrors: Mirrors, command: ChangeTopics) -> Outcome:
     failure = None
     if command.action == "promote":
         try:
-            not_copied = await _copy_new_topics(mirrors, command.name, matches, dry_run=command.dry_run)
+            not_copied = await _mirror_new_topics(mirrors, command.name, matches, dry_run=command.dry_run)
         except KafkaError as error:
             failure = error  # raised below, unless all copies are promoted already
     status = await describe_one(mirrors, command.name)
@@ -255,7 +255,7 @@ async def _wait_for_ends(mirrors: Mirrors, topics: Sequence[TopicStatus]) -> Non
     await mirrors.wait_until(have_all_ended, ENDS_WAIT_S_MAX)
 
 
-async def _copy_new_topics(
+async def _mirror_new_topics(
     mirrors: Mirrors, name: str, matches: Callable[[str], bool], *, dry_run: bool = False
 ) -> list[str]:
     """Create the copies of topics that the source got since the last refresh. Returns which ones are not copied.
@@ -278,7 +278,7 @@ async def _copy_new_topics(
     if dry_run:
         own = await find_own(image, metadata.cluster_id, new, link.source.ask)
         return [f"The source also has {target}, which is not copied yet." for target in sorted(new.keys() - own)]
-    skipped = await copy_new_topics(link, metadata, new, image, mirrors.change)
+    skipped = await mirror_new_topics(link, metadata, new, image, mirrors.change)
     skipped += [each for each in hidden_topics(link.settings, metadata) if matches(each.name)]
     return list(map(_sentence, skipped))
 
@@ -289,7 +289,7 @@ async def sync_mirror(mirrors: Mirrors, command: SyncMirror) -> Outcome:
         return await _sync_outgoing(mirrors, command.name, mirrors.outgoing[command.name])
     outcome = Outcome()
     if command.with_topics:
-        outcome.messages = await _copy_new_topics(mirrors, command.name, lambda name: True)
+        outcome.messages = await _mirror_new_topics(mirrors, command.name, lambda name: True)
         status = await describe_one(mirrors, command.name)
         following = [topic for topic in status.topics if topic.state != MirrorState.STOPPED.name]
         # Missing records are only messages, not refusals: while producers write to the source, some are always missing.

@@ -201,7 +201,9 @@ class OutgoingSession:
         firsts = list_offsets(self._own, missing, EARLIEST)
 
         def was_removed(log: Log, offset: int) -> bool:
-            return offset < self._copied_end(topic, log.partition[1]) and (not can_compare or offset < log.start())
+            return offset < self._mirrored_end_offset(topic, log.partition[1]) and (
+                not can_compare or offset < log.start()
+            )
 
         for one, both_have in find_starts(self._own, self._target, missing, skip, self._at_target, was_removed).items():
             key = (name, topic_id, one[1])
@@ -216,7 +218,7 @@ class OutgoingSession:
                 sent.complete_s, sent.advanced_s = former.complete_s, former.advanced_s
                 sent.end, sent.high_watermark = former.end, former.high_watermark
 
-    def _copied_end(self, topic: TopicImage, index: int) -> int:
+    def _mirrored_end_offset(self, topic: TopicImage, index: int) -> int:
         """The offset up to which this partition was once mirrored in from the cluster that is now the target.
 
         Negative if the metadata know of no such incoming mirror."""

@@ -105,7 +105,7 @@ class Refresher:
             await self._fail(self._following(image), str(error))
             raise
         wanted = wanted_topics(link.settings, metadata)
-        skipped = await copy_new_topics(link, metadata, new_topics(link.name, wanted, image), image, self._report)
+        skipped = await mirror_new_topics(link, metadata, new_topics(link.name, wanted, image), image, self._report)
         skipped += hidden_topics(link.settings, metadata)
         await self._find_deleted(metadata)
         run = MirrorRun(link.mirror, link.settings, self._services, link.source, wanted, skipped)
@@ -181,12 +181,14 @@ def new_topics(
     return {name: topic for name, topic in wanted.items() if name not in known or known[name].topic_id not in copied}
 
 
-async def copy_new_topics(
+async def mirror_new_topics(
     link: Link, metadata: SourceMetadata, new: Mapping[str, MetadataResponseTopic], image: MetadataImage, report: Report
 ) -> list[Skipped]:
-    """Create copies of those new topics that did not come from this cluster. Returns what was skipped."""
+    """Start to mirror those new topics that did not come from this cluster. Returns what was skipped."""
     own = await find_own(image, metadata.cluster_id, new, link.source.ask)
-    refusals = await copy_topics(link.name, {name: new[name] for name in new if name not in own}, image, report)
+    refusals = await create_mirror_topics(
+        link.name, {name: new[name] for name in new if name not in own}, image, report
+    )
     skipped = [Skipped("topic", name, why) for name, why in refusals.items()]
     if own:
         skipped.append(Skipped("topic", name_first(sorted(map(link.settings.source_name, own))), FROM_HERE))
@@ -201,7 +203,7 @@ def hidden_topics(settings: MirrorSettings, metadata: SourceMetadata) -> list[Sk
     ]
 
 
-async def copy_topics(
+async def create_mirror_topics(
     mirror: str,
     new: Mapping[str, MetadataResponseTopic],
     image: MetadataImage,
@@ -209,9 +211,9 @@ async def copy_topics(
     *,
     existing: bool = False,
 ) -> dict[str, str]:
-    """Create the copies of new topics. Returns the topics that were refused, with the reason.
+    """Create the mirror topics for new topics. Returns the topics that were refused, with the reason.
 
-    With `existing`, a local topic that already has the name becomes the copy."""
+    With `existing`, a local topic that already has the name becomes the mirror topic."""
     deleted = image.mirrors[mirror].deleted_topics if mirror in image.mirrors else frozenset()
     refusals: dict[str, str] = {}
     missing = []

@@ -1,9 +1,9 @@
 """Duplicates a topic: creates a new one with the same settings, and optionally copies the messages in the background.
 
-Each partition is copied in order, up to the end offset that it had when the copy began. Keys, headers and timestamps
+Each partition is copied in order, up to the end offset that it had when the job began. Keys, headers and timestamps
 are kept. Messages of open and aborted transactions are left out. The producer is idempotent, so nothing is written
-twice when a leader moves. The copy pauses for at least half of the time, so that clients are served meanwhile. Its
-progress is only in this node's memory, so a copy does not continue after a restart.
+twice when a leader moves. The job pauses for at least half of the time, so that clients are served meanwhile. Its
+progress is only in this node's memory, so a job does not continue after a restart.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, R
 
 logger = logging.getLogger(__name__)
 
-# The most topics that this node copies at the same time, and the most copies whose progress or result it remembers.
+# The most topics that this node duplicates at the same time, and the most jobs whose progress or result it remembers.
 RUNNING_MAX = 2
 KEPT_MAX = 20
-# How long after a successful copy the new topic's page still reports that copy.
+# How long after a successful job the new topic's page still reports that job.
 SHOWN_S = 600.0
 # The size of a batch before compression, unless the topic only accepts smaller ones.
 BATCH_BYTES = 512 * 1024
@@ -69,7 +69,7 @@ class Duplicates:
     def progress(self, topic: TopicImage) -> DuplicateProgress | None:
         """The progress of copying messages to `topic`.
 
-        None if this node does not copy to it, or completed the copy more than `SHOWN_S` ago."""
+        None if this node does not copy to it, or completed the job more than `SHOWN_S` ago."""
         duplicate = self._duplicates.get(topic.name)
         if duplicate is None or duplicate.target_id != topic.topic_id or duplicate.is_history:
             return None
@@ -118,7 +118,7 @@ class Duplicates:
         )
         response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
         check(response.topics[0])
-        # A topic with this name may have been deleted while messages were being copied to it. Stop that old copy.
+        # A topic with this name may have been deleted while messages were being copied to it. Stop that old job.
         if name in self._duplicates:
             self._duplicates.pop(name).stop()
         if with_messages:
@@ -149,7 +149,7 @@ class _Duplicate:
 
     @property
     def is_history(self) -> bool:
-        """Whether the copy succeeded more than `SHOWN_S` ago, so that the topic's page no longer mentions it."""
+        """Whether the job succeeded more than `SHOWN_S` ago, so that the topic's page no longer mentions it."""
         is_complete = not self.progress.is_running and not self.progress.error
         return is_complete and self._clock() > self._ended_s + SHOWN_S
 
@@ -282,7 +282,7 @@ def _batches(records: list[Record], bytes_max: int) -> Iterator[list[Record]]:
 
 
 def _compression(fetched: Fetched) -> Compression:
-    """The codec with which to write the copies: that of the first compressed batch in `fetched`.
+    """The codec with which to write the duplicate: that of the first compressed batch in `fetched`.
 
     Without compression, a message could be larger than the topic allows."""
     position, data = 0, fetched.data
