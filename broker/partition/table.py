@@ -96,8 +96,7 @@ class PartitionTable:
         self._run_truncation: Callable[[Partition, TruncationSteps], None] = truncate_now
         self._on_write_failed: list[Callable[[Partition, StorageError], None]] = []
         self._on_report: Callable[[], None] = _report_later
-        # A context manager that yields False during a backup. `write_large_once` sets it. While it is None, the journal
-        # gets a copy of all records, also of large appends.
+        # Set by `write_large_once`. While it is None, large appends go to the journal too.
         self._changing_files: Callable[[], AbstractContextManager[bool]] | None = None
         self._on_isr_change: Callable[[Partition], None] = _keep_proposal
         # Whether this node has given up all leadership, for example because it cannot reach the controller. It then
@@ -455,8 +454,7 @@ class PartitionTable:
             return None
         if finalized(self._image)[METADATA_VERSION] < SEGMENT_ONLY_MIN_LEVEL:
             return None
-        # While a backup copies the files, the journal must get the records themselves, not references to the segments.
-        # A backup that begins after this check finds them in the segments, where they are already written.
+        # A backup that begins after this check finds the records in the segments, where they are already written.
         with self._changing_files() as is_allowed:
             return committer if is_allowed else None
 
