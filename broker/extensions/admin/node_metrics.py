@@ -30,8 +30,43 @@ class IdleShare:
 
 
 def node_families(sources: MetricsSources, replicas: Replicas, idle: float) -> Iterator[str]:
-    services = sources.services
-    offline = services.partitions.offline_count
+    yield from _replica_manager(sources, replicas)
+    yield from single(
+        "millstream_forgotten_producers_total",
+        "Idle producers that this node forgot before producer.id.expiration.ms, because there were too many.",
+        sources.services.logs.producer_limit.forgotten,
+    )
+    yield from single(
+        "millstream_parsers_compiled",
+        "1 if compiled code reads the records, 0 if its Python sources do, which is slower.",
+        int(IS_COMPILED),
+    )
+    yield from summary(
+        "kafka_log_logflushstats_logflushrateandtimems",
+        "Duration of recent group commits to disk in milliseconds. Producers wait for them.",
+        [(sources.meter.commits, sources.meter.commit_count, {})],
+    )
+    yield from single(
+        "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+        "Share of time since the last scrape in which the event loop was idle, from 0 to 1.",
+        idle,
+    )
+    yield from single(
+        "kafka_network_socketserver_networkprocessoravgidle_percent",
+        "The same: one thread handles the network and the requests.",
+        idle,
+    )
+    yield from family(
+        "kafka_server_socket_server_metrics_connection_count",
+        "Open connections.",
+        [(labels(listener=each.name), len(each.connections)) for each in sources.listeners],
+    )
+    yield from _software(sources)
+    yield from _metadata_quorum(sources)
+
+
+def _replica_manager(sources: MetricsSources, replicas: Replicas) -> Iterator[str]:
+    offline = sources.services.partitions.offline_count
     manager = "kafka_server_replicamanager_"
     yield from single(f"{manager}partitioncount", "Replicas on this node.", len(replicas.labelled) + offline)
     yield from single(f"{manager}leadercount", "Partitions that this node leads.", replicas.led)
@@ -62,38 +97,10 @@ def node_families(sources: MetricsSources, replicas: Replicas, idle: float) -> I
         "Partitions led by this node with a transaction that nobody ends.",
         replicas.with_late_transactions,
     )
-    yield from single(
-        "millstream_forgotten_producers_total",
-        "Idle producers that this node forgot before producer.id.expiration.ms, because there were too many.",
-        services.logs.producer_limit.forgotten,
-    )
-    yield from single(
-        "millstream_parsers_compiled",
-        "1 if compiled code reads the records, 0 if its Python sources do, which is slower.",
-        int(IS_COMPILED),
-    )
-    yield from summary(
-        "kafka_log_logflushstats_logflushrateandtimems",
-        "Duration of recent group commits to disk in milliseconds. Producers wait for them.",
-        [(sources.meter.commits, sources.meter.commit_count, {})],
-    )
-    yield from single(
-        "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
-        "Share of time since the last scrape in which the event loop was idle, from 0 to 1.",
-        idle,
-    )
-    yield from single(
-        "kafka_network_socketserver_networkprocessoravgidle_percent",
-        "The same: one thread handles the network and the requests.",
-        idle,
-    )
-    yield from family(
-        "kafka_server_socket_server_metrics_connection_count",
-        "Open connections.",
-        [(labels(listener=each.name), len(each.connections)) for each in sources.listeners],
-    )
-    yield from _software(sources)
-    status = services.quorum.status()
+
+
+def _metadata_quorum(sources: MetricsSources) -> Iterator[str]:
+    status = sources.services.quorum.status()
     raft = "kafka_server_raftmetrics_"
     yield from family(
         f"{raft}current_state", "Role in the metadata quorum.", [(labels(current_state=status.role.value), 1)]
