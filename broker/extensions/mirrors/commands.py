@@ -37,7 +37,7 @@ from millstream.broker.extensions.mirrors.mirrors import Mirrors
 from millstream.broker.extensions.mirrors.moving import NAMED_MAX, change_topics, release_registry, sync_mirror
 from millstream.broker.extensions.mirrors.origins import FROM_HERE, find_own
 from millstream.broker.extensions.mirrors.refresh import (
-    create_mirror_topics,
+    create_mirrored_topics,
     wanted_topics,
 )
 from millstream.broker.extensions.mirrors.run import MirrorRun
@@ -133,7 +133,7 @@ async def _copy_from(
     await mirrors.change(SetMirror(command.name, metadata.cluster_id, command.settings, is_new=True))
     image = mirrors.services.metadata.image
     new = {name: topic for name, topic in wanted.items() if name not in own}
-    refusals = await create_mirror_topics(command.name, new, image, mirrors.change, existing=command.existing)
+    refusals = await create_mirrored_topics(command.name, new, image, mirrors.change, existing=command.existing)
     topics = sorted(new.keys() - refusals.keys())
     refusals |= {settings.source_name(name): FROM_HERE for name in own}
     return Outcome(

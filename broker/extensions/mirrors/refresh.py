@@ -186,7 +186,7 @@ async def mirror_new_topics(
 ) -> list[Skipped]:
     """Start to mirror those new topics that did not come from this cluster. Returns what was skipped."""
     own = await find_own(image, metadata.cluster_id, new, link.source.ask)
-    refusals = await create_mirror_topics(
+    refusals = await create_mirrored_topics(
         link.name, {name: new[name] for name in new if name not in own}, image, report
     )
     skipped = [Skipped("topic", name, why) for name, why in refusals.items()]
@@ -203,7 +203,7 @@ def hidden_topics(settings: MirrorSettings, metadata: SourceMetadata) -> list[Sk
     ]
 
 
-async def create_mirror_topics(
+async def create_mirrored_topics(
     mirror: str,
     new: Mapping[str, MetadataResponseTopic],
     image: MetadataImage,
@@ -211,9 +211,9 @@ async def create_mirror_topics(
     *,
     existing: bool = False,
 ) -> dict[str, str]:
-    """Create the mirror topics for new topics. Returns the topics that were refused, with the reason.
+    """Create the mirrored topics for new topics. Returns the topics that were refused, with the reason.
 
-    With `existing`, a local topic that already has the name becomes the mirror topic."""
+    With `existing`, a local topic that already has the name becomes the mirrored topic."""
     deleted = image.mirrors[mirror].deleted_topics if mirror in image.mirrors else frozenset()
     refusals: dict[str, str] = {}
     missing = []

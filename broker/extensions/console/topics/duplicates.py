@@ -1,9 +1,9 @@
 """Duplicates a topic: creates a new one with the same settings, and optionally copies the messages in the background.
 
-Each partition is copied in order, up to the end offset that it had when the job began. Keys, headers and timestamps
+Each partition is copied in order, up to the end offset that it had at the start. Keys, headers and timestamps
 are kept. Messages of open and aborted transactions are left out. The producer is idempotent, so nothing is written
-twice when a leader moves. The job pauses for at least half of the time, so that clients are served meanwhile. Its
-progress is only in this node's memory, so a job does not continue after a restart.
+twice when a leader moves. The work pauses for at least half of the time, so that clients are served meanwhile. Its
+progress is only in this node's memory, so it does not continue after a restart.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, Compression, R
 
 logger = logging.getLogger(__name__)
 
-# The most topics that this node duplicates at the same time, and the most jobs whose progress or result it remembers.
+# The most topics that this node duplicates at the same time, and the most whose progress or result it remembers.
 RUNNING_MAX = 2
 KEPT_MAX = 20
-# How long after a successful job the new topic's page still reports that job.
+# How long after its success the page of a duplicate still reports it.
 SHOWN_S = 600.0
 # The size of a batch before compression, unless the topic only accepts smaller ones.
 BATCH_BYTES = 512 * 1024
@@ -69,7 +69,7 @@ class Duplicates:
     def progress(self, topic: TopicImage) -> DuplicateProgress | None:
         """The progress of copying messages to `topic`.
 
-        None if this node does not copy to it, or completed the job more than `SHOWN_S` ago."""
+        None if this node does not copy to it, or completed the duplicate more than `SHOWN_S` ago."""
         duplicate = self._duplicates.get(topic.name)
         if duplicate is None or duplicate.target_id != topic.topic_id or duplicate.is_history:
             return None
@@ -118,7 +118,7 @@ class Duplicates:
         )
         response = await visitor.call(CreateTopicsRequest(topics=[wanted], timeout_ms=TIMEOUT_MS))
         check(response.topics[0])
-        # A topic with this name may have been deleted while messages were being copied to it. Stop that old job.
+        # A topic with this name may have been deleted while messages were being copied to it. Stop that work.
         if name in self._duplicates:
             self._duplicates.pop(name).stop()
         if with_messages:
@@ -149,7 +149,7 @@ class _Duplicate:
 
     @property
     def is_history(self) -> bool:
-        """Whether the job succeeded more than `SHOWN_S` ago, so that the topic's page no longer mentions it."""
+        """Whether it succeeded more than `SHOWN_S` ago, so that the topic's page no longer mentions it."""
         is_complete = not self.progress.is_running and not self.progress.error
         return is_complete and self._clock() > self._ended_s + SHOWN_S
 
