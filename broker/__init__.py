@@ -1,1 +1,5 @@
-"""The program: a Kafka-compatible broker on the libraries `protocol`, `wal` and `raft`."""
+"""The program: a Kafka-compatible broker on the libraries `protocol`, `wal` and `raft`.
+
+`extensions/` has its optional parts, and `tools/` the programs that start brokers or talk to them. `client/` is a
+library that all three use. Every other package is part of the broker itself.
+"""

@@ -217,7 +217,7 @@ def decide_broker_alive(
 
 
 def decide_shutdown(image: MetadataImage, node_id: int, *, silent: Collection[int] = ()) -> list[PartitionChangeRecord]:
-    """Controlled shutdown: move leadership to other replicas, and remove the broker from their in-sync sets."""
+    """Controlled shutdown: move leadership to other replicas, and remove the broker from in-sync sets."""
     return decide_broker_gone(image, node_id, comes_back=True, silent=silent)
 
 

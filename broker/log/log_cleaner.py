@@ -40,7 +40,7 @@ class LogCleaner:
         self._memory_bytes = memory_bytes
         # The logs that are not compacted any more.
         self._uncleanable: set[PartitionLog] = set()
-        # When the last compaction of a log failed, if it will be repeated.
+        # The time of the last failed compaction of each log that will be compacted again.
         self._failed_ms: dict[PartitionLog, int] = {}
         # Logs whose compaction stopped early because its key map was full, each with the offset that it should have
         # reached. A log counts as unfinished until a later compaction gets there.

@@ -95,7 +95,7 @@ class NewSegment:
         return found if found and is_inside else known
 
     def finish(self, aborted: Sequence[AbortedTransaction]) -> None:
-        """Check the file, index it, and make it durable. Raises CorruptionError if it is damaged, too."""
+        """Check the new segment file, index it, and make it durable. Raises CorruptionError if it is damaged."""
         disk = self.disk
         self._keep_end_offset()
         if damage := SegmentCheck(replace(self.expected, path=self._path, size_bytes=self.size_bytes)).run(disk):

@@ -223,7 +223,8 @@ class Dispatcher:
                 fast.begin(self._services, connection, route.encode, correlation_id, fast.version, data, position, end)
                 is not None
             )
-        # Close the connection instead of answering with an error: the request may not have a pending response yet.
+        # Close the connection instead of answering with an error. The fast path may have failed before it reserved the
+        # request's place in the order of responses, so there may be no place for the answer.
         except Exception:
             logger.exception("%s v%d from %s failed", fast.api.key.name, fast.version, connection.session.client_host)
             connection.close_with_warning("its request failed with an internal error; the log has the details")

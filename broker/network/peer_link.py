@@ -223,7 +223,7 @@ class PeerVersions:
 
     @property
     def is_assumed(self) -> bool:
-        """Whether the node did not answer ApiVersions. `ranges` then has the API versions of the first releases."""
+        """Whether the node did not answer ApiVersions. `ranges` then has those of Millstream's first releases."""
         return self.features is None
 
     @classmethod

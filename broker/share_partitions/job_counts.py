@@ -1,4 +1,4 @@
-"""Counts the jobs of a share group on request, whether or not the group has members.
+"""Counts the jobs of a share group, which are its unfinished records, whether or not the group has members.
 
 `DeliveryDelays` reads due times only while members fetch, and only as far as they need. This module reads the remaining
 due times, and changes no state. It remembers what it has read for a while, because a page of the console asks again and
@@ -40,7 +40,9 @@ KEPT_MS = 300_000
 
 
 class JobCounter:
-    """Counts the jobs of share groups. `find` returns a share partition if it is loaded on this node, or None."""
+    """Counts the jobs of share groups: the records that they have not finished.
+
+    `find` returns a share partition if it is loaded on this node, or None."""
 
     def __init__(
         self,

@@ -15,6 +15,7 @@ FORBIDDEN_MODULES = tuple(
         "handler_support",
         "extensions.mirrors.own_client",
         "extensions.http_logins",
+        "extensions.admin.safe_to_stop",
         "handlers",
         "request",
         "node",

@@ -1,6 +1,6 @@
 """Counts and measures the requests of clients, and the group commits that they wait for.
 
-`NodeMeter.apis` replaces the handlers of all APIs at the first request for metrics. Before, requests cost nothing more.
+At the first request for metrics, `NodeMeter.apis` wraps the handlers of all APIs. Until then, nothing is measured.
 The fast path of produce requests is counted completely, and measured for one request in `FAST_REQUESTS_PER_SAMPLE`.
 """
 

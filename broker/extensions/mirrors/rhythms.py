@@ -19,8 +19,8 @@ from millstream.broker.client.client import Client
 from millstream.broker.client.offsets import list_offsets
 from millstream.protocol import TopicPartition
 
-# ListOffsets is asked for times that go back from now: in steps of STEP_S at first, then of STEP_SHARE of the age, up
-# to AGE_S_MAX. The search ends after ASKING_S_MAX.
+# To find the last records, ListOffsets is asked for earlier and earlier times. Each step goes back by STEP_S, or by
+# STEP_SHARE of the distance from now if that is more. It goes back at most AGE_S_MAX, and takes at most ASKING_S_MAX.
 STEP_S = 1.0
 STEP_SHARE = 0.25
 AGE_S_MAX = 24 * 3600.0

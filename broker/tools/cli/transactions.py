@@ -96,7 +96,7 @@ def _as_object(described: DescribedTransaction) -> dict[str, object]:
         "producer_id": state.producer_id,
         "producer_epoch": state.producer_epoch,
         "timeout_ms": state.transaction_timeout_ms,
-        # -1 if no transaction was started yet.
+        # The response has -1 if no transaction was started yet.
         "start_ms": state.transaction_start_time_ms if state.transaction_start_time_ms >= 0 else None,
         "coordinator": described.coordinator,
         "partitions": partition_names(described.partitions),
