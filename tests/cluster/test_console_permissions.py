@@ -170,6 +170,7 @@ def test_visitor_sees_only_the_permitted_transactions_of_all_nodes(cluster: Secu
     assert [each["partitions"] for each in found] == [["paid-0"]] * len(producers)
 
 
+@pytest.mark.exhaustive
 def test_refused_move_does_not_keep_the_speed_limit_of_another_one(cluster: SecuredCluster) -> None:
     admin, topic = cluster.console("admin"), cluster.create("moved", 1)
     move = {"replicas": f'{{"{topic}": {{"0": [2]}}}}', "throttle": 1_000_000}

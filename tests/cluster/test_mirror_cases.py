@@ -93,7 +93,6 @@ def test_committed_records_are_equal_when_others_were_aborted(mirrored: Mirrored
     assert values(mirrored.target) == expected
 
 
-@pytest.mark.essential
 def test_failover_ends_open_transactions_and_forgets_producers_of_the_source(mirrored: Mirrored) -> None:
     open_one = producer(mirrored.source, transactional_id="open", transaction_timeout_ms=600_000)
     open_one.init_transactions()

@@ -15,7 +15,7 @@ import millstream
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.health import HEALTHY, UNHEALTHY, check
 
-pytestmark = pytest.mark.mostly_exhaustive
+pytestmark = pytest.mark.exhaustive
 
 POLL_S = 0.05
 NUMBERS = [str(number).encode() for number in range(30)]
@@ -51,7 +51,6 @@ def values(cluster, topic):
     return sorted((record.value for record in cluster.records(topic)), key=int)
 
 
-@pytest.mark.essential
 def test_records_are_written_once_and_nodes_restart_while_another_is_down(file, tmp_path):
     (tmp_path / "id.avsc").write_text('"int"')
     file.write_text(SETUP + "schemas: {ids-value: id.avsc}")

@@ -49,7 +49,7 @@ def provider(broker: SecureBroker) -> Iterator[str]:
     now = int(time.time())
     Provider.token = jwt.encode({"sub": ALICE, "iat": now, "exp": now + 600}, broker.token_key, "ES256", {"kid": "one"})
     server = HTTPServer(("127.0.0.1", 0), Provider)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}, daemon=True).start()
     yield f"http://127.0.0.1:{server.server_port}/token"
     server.shutdown()
     server.server_close()

@@ -16,7 +16,7 @@ from support.waiting import wait_until
 
 from millstream.broker.extensions.backup import create_backup
 
-pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
+pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 PARTITIONS = 2
 # Enough transactional ids and groups for both processes to coordinate some.
 NAMES = [f"name-{number}" for number in range(4)]
@@ -117,7 +117,6 @@ def test_transactions_that_end_between_the_copies_of_the_journals_are_in_no_part
         assert service.values(index) == [b"before"] * len(NAMES) + [b"after"] * len(NAMES)
 
 
-@pytest.mark.essential
 def test_open_transactions_end_as_decided_when_the_processes_have_different_moments(service, tmp_path):
     service.commit_all(b"before")
     for name in NAMES:

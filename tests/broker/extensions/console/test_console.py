@@ -117,6 +117,7 @@ def test_group_of_the_newer_protocol_has_members_with_partitions(
     assert group["partitions"][0]["member"]["client_id"] == "reader"
 
 
+@pytest.mark.exhaustive
 def test_group_page_shows_the_protocol_of_each_member_while_the_group_changes_it(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:

@@ -161,7 +161,6 @@ def test_offset_beyond_the_end_of_the_copy_is_reported(
     )
 
 
-@pytest.mark.essential
 def test_added_partitions_are_copied_from_their_first_record(source: BrokerProcess, target: BrokerProcess) -> None:
     topic = "grows"
     create_topic(source.bootstrap, topic, 3)
