@@ -31,8 +31,8 @@ class Account:
         self.name = name
         self.idempotent = idempotent
         self.sent: Counter[int] = Counter()
-        # (partition, number, offset in the response)
-        self.acknowledged: list[tuple[int, int, int]] = []
+        # (partition, number, offset in the delivery report). `accounting.py` explains when a report has no offset.
+        self.acknowledged: list[tuple[int, int, int | None]] = []
         self.failures: list[str] = []
         self.changed = threading.Condition()
         self._outstanding = 0
@@ -44,7 +44,7 @@ class Account:
             self._outstanding += 1
             return number
 
-    def was_acknowledged(self, partition: int, number: int, offset: int) -> None:
+    def was_acknowledged(self, partition: int, number: int, offset: int | None) -> None:
         with self.changed:
             self.acknowledged.append((partition, number, offset))
             self._outstanding -= 1

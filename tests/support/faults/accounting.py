@@ -38,23 +38,25 @@ def check(bootstrap: str, topic: str, partitions: int, accounts: list[Account]) 
             f"{topic}-{partition} has a gap in its offsets"
         )
         for account in accounts:
-            _check_account(account, partition, stored)
+            check_account(account, partition, stored)
     return sum(len(account.acknowledged) for account in accounts)
 
 
-def _check_account(account: Account, partition: int, stored: Stored) -> None:
+def check_account(account: Account, partition: int, stored: Stored) -> None:
     acknowledged = {number: offset for at, number, offset in account.acknowledged if at == partition}
     lost = [number for number in acknowledged if (account.name, number) not in stored.offsets_of]
     assert not lost, f"{account.name}: acknowledged but missing in partition {partition}: {lost[:20]}"
-    wrong = [
-        (number, offset)
-        for number, offset in acknowledged.items()
-        if stored.by_offset.get(offset) != (account.name, number)
-    ]
+    offsets = {number: offset for number, offset in acknowledged.items() if offset is not None}
+    wrong = [(number, at) for number, at in offsets.items() if stored.by_offset.get(at) != (account.name, number)]
     assert not wrong, f"{account.name}: not at the acknowledged offset in partition {partition}: {wrong[:20]}"
-    mine = {number: offsets for (name, number), offsets in stored.offsets_of.items() if name == account.name}
+    # If a batch of an idempotent producer times out and the next one succeeds, the sequence numbers prove that both
+    # are stored. librdkafka then reports the first one as delivered, without an offset. It does so with Kafka, too.
+    proven_below = max(offsets, default=0) if account.idempotent else 0
+    unexplained = [number for number in acknowledged if number not in offsets and number >= proven_below]
+    assert not unexplained, f"{account.name}: acknowledged without offset in partition {partition}: {unexplained[:20]}"
+    mine = {number: found for (name, number), found in stored.offsets_of.items() if name == account.name}
     if account.idempotent:
-        duplicates = [number for number, offsets in mine.items() if len(offsets) > 1]
+        duplicates = [number for number, found in mine.items() if len(found) > 1]
         assert not duplicates, f"{account.name}: stored twice in partition {partition}: {duplicates[:20]}"
     first_offsets = [mine[number][0] for number in sorted(mine)]
     assert first_offsets == sorted(first_offsets), f"{account.name}: out of order in partition {partition}"
