@@ -67,9 +67,12 @@ class Drainer:
 
     async def cancel(self) -> None:
         """Cancel the task and leave the rest of the queue. Waits for work that was started with `in_worker`."""
-        if self._task is not None:
-            self._task.cancel()
-            await asyncio.wait([self._task])
+        if (task := self._task) is not None:
+            task.cancel()
+            await asyncio.wait([task])
+            # A task that is cancelled before its first step never enters `_run`, which would have reset this.
+            if self._task is task:
+                self._task = None
 
     async def _run(self) -> None:
         try:

@@ -78,6 +78,24 @@ def test_drainer_runs_one_task_and_starts_another_for_later_items() -> None:
     assert drained == [[1, 2], [3]]
 
 
+def test_drainer_can_begin_again_when_it_was_cancelled_before_its_first_step() -> None:
+    runs: list[str] = []
+
+    async def drain() -> None:
+        runs.append("drained")
+
+    async def scenario() -> None:
+        drainer = Drainer("drain", drain, loop=asyncio.get_running_loop())
+        drainer.begin()
+        await drainer.cancel()
+        assert not runs
+        drainer.begin()
+        await asyncio.wait_for(drainer.settled(), 30)
+
+    asyncio.run(scenario())
+    assert runs == ["drained"]
+
+
 def test_shared_future_goes_on_and_fails_silently_after_a_waiter_was_cancelled() -> None:
     """Regression: `asyncio.shield` of Python 3.14 logs such an error."""
     errors: list[str] = []
