@@ -91,11 +91,12 @@ def test_disk_that_refuses_writes_in_spite_of_free_space_is_tried_again(error, k
 
 def test_disk_that_hangs_is_found_and_occupies_one_thread():
     node = Node(answer_timeout_s=0.0)
-    answers = threading.Event()
+    has_begun, answers = threading.Event(), threading.Event()
     measured = []
 
     def free_bytes(path):
         measured.append(path)
+        has_begun.set()
         answers.wait()
         return FULL_BYTES
 
@@ -103,6 +104,7 @@ def test_disk_that_hangs_is_found_and_occupies_one_thread():
 
     async def run():
         found = [await node.health.findings() for _ in range(3)]
+        has_begun.wait(60)  # the end of the event loop would cancel a check that has not begun
         answers.set()
         return found
 

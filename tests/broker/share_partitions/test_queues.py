@@ -90,7 +90,7 @@ def test_jobs_for_later_do_not_stop_a_job_for_now_and_survive_a_restart(
     jobs = Jobs(cluster, "mails")
     for _ in range(10):
         jobs.write(*[(b"later", HOUR_MS)] * 1000)
-    jobs.write((b"soon", 3000), (b"now", None))
+    jobs.write((b"soon", HOUR_MS // 6), (b"now", None))
 
     assert jobs.take() == [b"now"]
     capsys.readouterr()
@@ -100,6 +100,8 @@ def test_jobs_for_later_do_not_stop_a_job_for_now_and_survive_a_restart(
     cluster.kill()
     cluster.start()
     jobs.member = Member(cluster.bootstrap, "mails", "m2", "mails")
+    assert jobs.take(max_wait_ms=100) == []
+    cluster.pass_queue_time(600)
     assert jobs.take() == [b"soon"]
 
 
@@ -128,7 +130,7 @@ def test_only_share_groups_can_be_paused(cluster: millstream.Cluster, capsys: py
 
 def test_tests_can_let_time_pass_for_locks_pauses_and_delays(cluster: millstream.Cluster) -> None:
     jobs = Jobs(cluster, "tested")
-    configure_group(cluster.bootstrap, "tested", share_release_backoff_mode="fixed")
+    configure_group(cluster.bootstrap, "tested", share_release_backoff_mode="fixed", share_release_backoff_ms="30000")
     jobs.write((b"later", HOUR_MS))
     assert jobs.member.take(max_wait_ms=100) == []
 
@@ -136,7 +138,7 @@ def test_tests_can_let_time_pass_for_locks_pauses_and_delays(cluster: millstream
     assert jobs.member.take(max_wait_ms=MAX_WAIT_MS) == [(0, 0, 1, 0)]
     cluster.pass_queue_time(30)
     assert jobs.member.take(max_wait_ms=100) == [], "a released record waits"
-    cluster.pass_queue_time(10)
+    cluster.pass_queue_time(40)
     assert jobs.member.take(max_wait_ms=MAX_WAIT_MS) == [(0, 0, 2, 0)]
 
     jobs.write((b"much later", HOUR_MS))

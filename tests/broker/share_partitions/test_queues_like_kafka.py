@@ -216,8 +216,8 @@ def test_record_is_delivered_once_while_its_lock_is_renewed(jobs: Jobs) -> None:
     jobs.take()
     other = jobs.join("m2")
 
-    for _ in range(4):
-        assert other.take(max_wait_ms=1000) == []
+    for _ in range(40):  # often, so that nearly the whole lock is left when a process stalls
+        assert other.take(max_wait_ms=90) == []
         assert jobs.member.acknowledge(0, 0, RENEW, is_renewal=True) is ErrorCode.NONE
 
     assert jobs.member.acknowledge(0, 0, ACCEPT) is ErrorCode.NONE

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -11,6 +10,7 @@ from confluent_kafka import KafkaError
 from support.log.batches import batch
 from support.processes.confluent import consumer, deliver, delivery_error, producer, take
 from support.processes.raw_client import RawClient, produce_request
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.handler_support.all_topics import PARTITIONS_MIN
@@ -127,8 +127,7 @@ def test_requests_wait_until_their_fault_is_removed(cluster: millstream.Cluster,
     with RawClient(cluster.bootstrap) as writer, RawClient(cluster.bootstrap) as reader:
         writer.send(produce_request(topic, batch(b"late")), version=8)
         reader.send(FetchRequest(), version=11)
-        while not (delay.applied and silence.applied):
-            time.sleep(0.01)  # polls another process
+        wait_until(lambda: delay.applied and silence.applied, "both requests have arrived")
         assert values(cluster, topic) == []
 
         delay.remove()
