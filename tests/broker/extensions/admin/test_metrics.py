@@ -190,10 +190,13 @@ def test_metrics_have_the_findings_of_cluster_health(
             if name.startswith("millstream_problems{")
         }
 
-    wait_until(lambda: "Node 3 is not available" in problems())
-    run(["cluster", "health", "-b", cluster.bootstrap])
-    shown = capsys.readouterr().out
-    assert all(problem in shown for problem in problems())
+    def are_shown() -> bool:
+        """More problems appear some seconds after the first one, so two readings can differ."""
+        run(["cluster", "health", "-b", cluster.bootstrap])
+        shown, found = capsys.readouterr().out, problems()
+        return "Node 3 is not available" in found and all(problem in shown for problem in found)
+
+    wait_until(are_shown)
     cluster.start(3)
     wait_until(lambda: not problems())
 

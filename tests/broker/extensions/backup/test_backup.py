@@ -60,7 +60,8 @@ def test_everything_is_restored_and_an_open_transaction_continues(
     assert read_partition(node.bootstrap, "orders", 1, isolation_level="read_committed") == []
     deliver(writer, "orders", [{"value": b"after it", "partition": 1}])
     writer.commit_transaction(TIMEOUT_S)
-    committed = read_partition(node.bootstrap, "orders", 1, isolation_level="read_committed")
+    # The commit marker is written after the response.
+    committed = wait_until(lambda: read_partition(node.bootstrap, "orders", 1, isolation_level="read_committed"))
     assert [record.value() for record in committed] == [b"before the backup", b"after it"]
     reader = consumer(node.bootstrap, group_id="billing")
     (position,) = reader.committed([TopicPartition("orders", 0)], TIMEOUT_S)

@@ -55,10 +55,10 @@ class Service:
         for name in NAMES:
             self.begin(name, value)
             self.producers[name].commit_transaction(DEADLINE_S)
-        # Both wait for the markers.
+        # Wait for the markers. OffsetFetch does that by itself, but a consumer stops at the last stable offset.
         self.committed_offsets()
         for index in range(PARTITIONS):
-            self.values(index)
+            wait_until(lambda index=index: self.values(index).count(value) >= len(NAMES))
 
     def committed_offsets(self):
         partitions = [TopicPartition("orders", index) for index in range(PARTITIONS)]

@@ -9,10 +9,19 @@ from support.processes.console_client import ConsoleClient, console_url
 
 import millstream
 
+SETTINGS = {
+    "admin.port": 0,
+    "offsets.topic.num.partitions": 3,
+    # The tests expect three active nodes, also after one of them has stalled.
+    "broker.session.timeout.ms": 60_000,
+    # Some tests write records with timestamps of 1970.
+    "log.retention.check.interval.ms": 24 * 3_600_000,
+}
+
 
 @pytest.fixture(scope="session")
 def cluster() -> Iterator[millstream.Cluster]:
-    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "offsets.topic.num.partitions": 3}) as cluster:
+    with millstream.Cluster(nodes=3, settings=SETTINGS) as cluster:
         yield cluster
 
 

@@ -16,7 +16,7 @@ from support.groups.streams import send_when_loaded, subtopology, topology
 from support.network.http_exchange import exchange
 from support.processes.console_client import ConsoleClient, console_url
 from support.processes.raw_client import RawClient
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 import millstream
 from millstream.broker.extensions.console.messages.condition import Condition, Place
@@ -555,5 +555,5 @@ def test_messages_of_open_and_aborted_transactions_are_marked(
     assert "not committed yet" in console.page("/topics/payments?partition=0&offset=4&count=1")
 
     open_one.commit_transaction(TIMEOUT_S)
-    assert states("") == {**every_state, "open": None}
+    wait_until(lambda: states("") == {**every_state, "open": None}, "the commit marker is written")
     assert states("committed=true") == {"committed": None, "open": None, "plain": None}

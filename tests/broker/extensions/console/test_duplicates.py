@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.console_client import ConsoleClient, console_url
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 import millstream
 
@@ -35,6 +35,7 @@ def test_duplicate_has_the_settings_and_all_committed_messages(
             "original", value, key=str(number), partition=number % 2, headers={"n": b"\xfe"}, timestamp=number + 1
         )
         producer.abort_transaction(60) if number == 1 else producer.commit_transaction(60)
+    wait_until(lambda: len(cluster.records("original")) == 5, "the last commit marker is written")
 
     assert console.change("/topics/original/duplicate", to="duplicate", messages="true") == "/topics/duplicate"
 

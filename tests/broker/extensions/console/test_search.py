@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from confluent_kafka import Consumer, TopicPartition
 from support.processes.console_client import ConsoleClient
+from support.waiting import wait_until
 
 import millstream
 
@@ -24,8 +25,9 @@ def test_best_matches_of_every_kind_come_first(cluster: millstream.Cluster, cons
     console.change("/access/users", name="findme", password="secret")
 
     topics = [("topic", name) for name in ("findme", "eu.findme", "notfindme", "f-i-n-d-m-e")]
-    assert names(console, "FindMe") == [*topics, ("group", "Findme readers"), ("user", "findme")]
-    assert 'href="/groups/Findme%20readers"' in console.page("/search?q=findme")
+    # A search omits the groups of a node that does not answer within a second.
+    wait_until(lambda: names(console, "FindMe") == [*topics, ("group", "Findme readers"), ("user", "findme")])
+    wait_until(lambda: 'href="/groups/Findme%20readers"' in console.page("/search?q=findme"))
     assert names(console, "") == names(console, "*") == []
     console.change("/access/users/delete", name="findme")
 

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from contextlib import closing
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.processes.console_client import ConsoleClient, console_url
-from support.waiting import pause
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -116,7 +115,5 @@ def test_share_group_that_has_not_read_yet_lags_if_it_begins_at_the_first_record
     assert [each["lag"] for each in console.view("/groups/unstarted")["partitions"]] == [0, None, 0]
 
     assert run(["configs", "alter", "group", "unstarted", "--set", "share.auto.offset.reset=earliest", *address]) == 0
-    deadline_s = time.monotonic() + DEADLINE_S
-    while (lags := lags_everywhere(cluster, console, "unstarted", capfd)) != dict.fromkeys(lags, RECORDS):
-        assert time.monotonic() < deadline_s, lags  # each node learns the setting by itself
-        pause()
+    # Each node learns the setting by itself.
+    wait_until(lambda: set(lags_everywhere(cluster, console, "unstarted", capfd).values()) == {RECORDS})
