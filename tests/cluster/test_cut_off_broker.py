@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
 from support.processes.cluster_process import IMPATIENT
 from support.processes.proxied_cluster import ProxiedCluster
-from support.waiting import pause, wait_until
+from support.waiting import wait_until
 
 from millstream.broker.client.connection import Connection
 from millstream.protocol import ErrorCode
@@ -45,10 +44,7 @@ def test_isolated_broker_leads_no_partition_until_it_is_connected_again(tmp_path
         with cluster.links.cut(victim, *others):
             # The isolated broker and the controller detect it independently.
             for asked in (alone, elsewhere):
-                deadline = time.monotonic() + PATIENCE_S
-                while victim in (found := metadata_from(asked))[1] or victim in found[0]:
-                    assert time.monotonic() < deadline, f"the metadata still names it as a leader: {found}"
-                    pause()
+                wait_until(lambda asked=asked: victim not in set.union(*metadata_from(asked)), "the metadata omits it")
 
         wait_until(lambda: victim in metadata_from(alone)[0], "the broker is no longer fenced")
         assert metadata_from(alone)[1] <= set(others), "the other brokers lead, also according to this one"

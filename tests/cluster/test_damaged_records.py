@@ -8,7 +8,7 @@ import urllib.request
 import pytest
 from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.processes.cluster_process import IMPATIENT, ClusterProcess
+from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.processes.share_consumers import configure_group
 
@@ -22,9 +22,10 @@ VALUES = [b"payment %04d" % number + bytes(1000) for number in range(1500)]
 
 @pytest.fixture
 def cluster(tmp_path):
-    with ClusterProcess(tmp_path, settings={"admin.port": "0", **IMPATIENT}) as running:
+    with ClusterProcess(tmp_path, settings={"admin.port": "0"}) as running:
         admin = AdminClient({"bootstrap.servers": running.bootstrap})
         admin.create_topics([NewTopic("payments", 1, 3, config={"segment.bytes": "1048576"})])["payments"].result(60)
+        running.wait_until_applied()  # a refused batch would be stored after later ones
         producer = Producer({"bootstrap.servers": running.bootstrap, "batch.num.messages": 50})
         for value in VALUES:
             producer.produce("payments", value, b"key", headers={"header": b"1"})

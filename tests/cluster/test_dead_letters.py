@@ -10,11 +10,12 @@ from collections.abc import Iterator
 
 import pytest
 from support.log import records_of
-from support.processes.confluent import create_topic, deliver, producer
+from support.processes.cluster_process import PATIENT
+from support.processes.confluent import deliver, producer
 from support.processes.raw_client import RawClient
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
-from support.waiting import pause
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.tools.cli.app import run
@@ -29,7 +30,7 @@ DEADLINE_S = 60.0
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[millstream.Cluster]:
-    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3}) as cluster:
+    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3, **PATIENT}) as cluster:
         yield cluster
 
 
@@ -62,7 +63,7 @@ def configure(cluster: millstream.Cluster, topic: str) -> None:
         ]
     )
     configure_group(
-        cluster.bootstrap,
+        address(cluster, cluster.leader(topic)),  # this node must know the settings before a job is rejected
         topic,
         errors_deadletterqueue_topic_name=f"dlq.{topic}",
         errors_deadletterqueue_copy_record_enable="true",
@@ -88,7 +89,7 @@ def letters(cluster: millstream.Cluster, topic: str) -> list[int]:
 def test_every_job_is_accepted_or_a_dead_letter_when_leaders_are_killed(
     cluster: millstream.Cluster, topic: str
 ) -> None:
-    create_topic(cluster.bootstrap, topic)
+    cluster.create_topic(topic, replication_factor=1)
     create_queue(cluster, topic)
     deliver(producer(cluster.bootstrap), topic, ({"value": b"%d" % number} for number in range(JOBS)))
     configure(cluster, topic)
@@ -125,7 +126,7 @@ def test_every_job_is_accepted_or_a_dead_letter_when_leaders_are_killed(
 def test_operator_learns_why_dead_letters_are_not_written(
     cluster: millstream.Cluster, topic: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    create_topic(cluster.bootstrap, topic)
+    cluster.create_topic(topic, replication_factor=1)
     deliver(producer(cluster.bootstrap), topic, [{"value": b"job"}])
     configure(cluster, topic)
     leader = cluster.leader(topic)
@@ -142,10 +143,13 @@ def test_operator_learns_why_dead_letters_are_not_written(
     assert metric(cluster, leader, f"millstream_dead_letters_waiting{labels}") == 1
 
     create_queue(cluster, topic)
-    while letters(cluster, topic) != [0]:
-        pause()
-    run(["groups", "describe", "-b", cluster.bootstrap, topic, "--json"])
-    [described] = json.loads(capsys.readouterr().out)
-    assert described["offsets"][0]["waiting_dead_letters"] == 0
+
+    def is_nothing_waiting() -> bool:
+        run(["groups", "describe", "-b", cluster.bootstrap, topic, "--json"])
+        [described] = json.loads(capsys.readouterr().out)
+        return bool(described["offsets"][0]["waiting_dead_letters"] == 0)
+
+    wait_until(lambda: letters(cluster, topic) == [0], "the dead letter is written")
+    wait_until(is_nothing_waiting, "the leader of the jobs has the response to its write")
     written = f'kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count{{group="{topic}"}}'
     assert metric(cluster, leader, written) == 1

@@ -5,7 +5,9 @@ import time
 import urllib.request
 
 import pytest
+from support.processes.cluster_process import PATIENT
 from support.processes.confluent import deliver, producer
+from support.processes.raw_client import RawClient
 from support.processes.share_consumers import configure_group
 from support.waiting import pause
 
@@ -14,6 +16,7 @@ from millstream.broker.client.records import delete_records
 from millstream.broker.client.share_groups import set_start_offsets, share_offsets
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
+from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 pytestmark = pytest.mark.exhaustive
 
@@ -22,7 +25,7 @@ DEADLINE_S = 60
 
 @pytest.fixture(scope="module")
 def cluster():
-    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3}) as cluster:
+    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3, **PATIENT}) as cluster:
         yield cluster
 
 
@@ -74,6 +77,16 @@ def shown(cluster, name):
         return [(each.lag, each.delayed) for each in share_offsets(client, name).values()]
 
 
+def partition_counts(cluster, topic):
+    """According to each node."""
+    counts = []
+    for address in cluster.bootstrap.split(","):
+        with RawClient(address) as client:
+            [found] = client.call(MetadataRequest(topics=[MetadataRequestTopic(name=topic)]), version=9).topics
+        counts.append(len(found.partitions))
+    return counts
+
+
 def wait_for(read, expected):
     deadline = time.monotonic() + DEADLINE_S
     while (found := read()) != expected:
@@ -116,13 +129,15 @@ def test_jobs_that_compaction_removes_do_not_wait_any_more(cluster, has_delays):
     cluster.compact()
 
     wait_for(lambda: shown(cluster, name), [(3, 3 * has_delays)])
-    assert (lost(cluster, name), letters(cluster, name)) == (3, [0, 2, 3] * has_delays)
+    wait_for(lambda: letters(cluster, name), [0, 2, 3] * has_delays)
+    assert lost(cluster, name) == 3
 
 
 def test_jobs_in_an_added_partition_are_shown(cluster):
     create_queue(cluster, "growing")
 
     assert run(["topics", "alter", "growing", "--partitions", "2", "-b", cluster.bootstrap]) == 0
+    wait_for(lambda: partition_counts(cluster, "growing"), [2, 2, 2])
     write(cluster, "growing", "ab", partition=1)
 
     wait_for(lambda: shown(cluster, "growing"), [(0, 0), (2, 2)])

@@ -11,6 +11,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, consumer, deliver, producer, read_partition, take
+from support.waiting import wait_until
 
 RECORDS = 600
 RECORDS_PER_TRANSACTION = 20
@@ -101,5 +102,11 @@ def test_every_record_is_copied_once_while_the_coordinator_is_killed(cluster: Cl
             copier = Copier(cluster.bootstrap, source, target)
 
     assert len(stopped) >= 3
+    assert wait_until(lambda: complete_copy(cluster, target), "the last record is visible") == list(range(RECORDS))
+
+
+def complete_copy(cluster: ClusterProcess, target: str) -> list[int]:
+    """Empty until the last record is visible. Its transaction's marker may reach the committed offsets first."""
     copied = read_partition(cluster.bootstrap, target, isolation_level="read_committed")
-    assert [int(record.value() or b"") for record in copied] == list(range(RECORDS))
+    numbers = [int(record.value() or b"") for record in copied]
+    return numbers if RECORDS - 1 in numbers else []

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -10,7 +9,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.faults.cluster_scenario import PROGRESS_TIMEOUT_S, create_topic, loaded
 from support.processes.cluster_process import IMPATIENT, ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
-from support.waiting import pause
+from support.waiting import wait_until
 
 pytestmark = pytest.mark.mostly_exhaustive
 
@@ -40,10 +39,7 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_
     with loaded(cluster.bootstrap) as load:
         victim = leaders(cluster, load.topic)[0][0]
         with cluster.paused(victim):
-            deadline = time.monotonic() + PROGRESS_TIMEOUT_S
-            while victim in {leader for leader, _ in others_leaders(cluster, load.topic, victim).values()}:
-                assert time.monotonic() < deadline, f"{victim} still leads"
-                pause()
+            wait_until(lambda: victim not in others_leaders(cluster, load.topic, victim), "other nodes lead")
             load.progress(while_a_node_is_unresponsive=True)
         load.progress()
         wait_until_all_in_sync(cluster, load.topic)
@@ -51,14 +47,12 @@ def test_no_acknowledged_record_is_lost_when_a_leader_is_paused_for_longer_than_
 
 def test_paused_controller_is_replaced_and_can_return(cluster: ClusterProcess, topic: str) -> None:
     create_topic(cluster.bootstrap, topic, 1)
+    cluster.wait_until_applied()
     controller = AdminClient({"bootstrap.servers": cluster.bootstrap}).list_topics(timeout=PROGRESS_TIMEOUT_S)
     paused = controller.controller_id
     witness = cluster.client_ports[next(node_id for node_id in cluster.nodes if node_id != paused)]
     with cluster.paused(paused):
-        deadline = time.monotonic() + PROGRESS_TIMEOUT_S
-        while paused in {leader for leader, _ in others_leaders(cluster, topic, paused).values()}:
-            assert time.monotonic() < deadline, f"{paused} still leads"
-            pause()
+        wait_until(lambda: paused not in others_leaders(cluster, topic, paused), "other nodes lead")
         create_with_two_replicas(witness, f"{topic}-while-paused")
     create_with_two_replicas(cluster.client_ports[paused], f"{topic}-afterwards")
     cluster.wait_until_joined()
@@ -70,12 +64,12 @@ def create_with_two_replicas(port: int, topic: str) -> None:
     client.create_topics([NewTopic(topic, 6, 2)])[topic].result(PROGRESS_TIMEOUT_S)
 
 
-def others_leaders(cluster: ClusterProcess, topic: str, paused: int) -> dict[int, tuple[int, set[int]]]:
-    """Leaders and in-sync sets according to a node that is not paused."""
+def others_leaders(cluster: ClusterProcess, topic: str, paused: int) -> set[int]:
+    """The leaders according to a node that is not paused."""
     port = next(port for node_id, port in cluster.client_ports.items() if node_id != paused)
     client = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}", "log_level": 0})
     partitions = client.list_topics(topic, timeout=PROGRESS_TIMEOUT_S).topics[topic].partitions
-    return {index: (partition.leader, set(partition.isrs)) for index, partition in partitions.items()}
+    return {partition.leader for partition in partitions.values()}
 
 
 def test_no_acknowledged_record_is_lost_during_a_rolling_restart(cluster: ClusterProcess) -> None:

@@ -24,8 +24,8 @@ BACKLOG_RECORDS = 100
 
 
 @pytest.fixture
-def cluster(tmp_path):
-    settings = {"admin.port": "0", "min.insync.replicas": "2", **IMPATIENT}
+def cluster(tmp_path, request):
+    settings = {"admin.port": "0", "min.insync.replicas": "2", **getattr(request, "param", {})}
     with ClusterProcess(tmp_path, settings=settings) as running:
         yield running
 
@@ -70,6 +70,7 @@ def test_no_node_may_stop_while_the_other_controllers_are_no_majority(cluster, c
     wait_until(lambda: health(cluster, capfd)[0] == 0)
 
 
+@pytest.mark.parametrize("cluster", [IMPATIENT], ids=["impatient"], indirect=True)
 def test_controller_that_hangs_counts_as_failed(cluster, capfd):
     """Nothing is written to the metadata log meanwhile, so the controller lacks no entries."""
     with cluster.paused(3):

@@ -13,6 +13,7 @@ from support.faults.accounting import check
 from support.faults.offset_commits import OffsetCommits
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import create_topic
+from support.waiting import wait_until
 
 PARTITIONS = 4
 # How long each producer may take to get an acknowledgement after a restart. Only a failing test reaches this.
@@ -68,12 +69,13 @@ def kill_in_a_loop(
             end(broker)
             broker.start()
         _await_progress(accounts, rng)
+        # The producers may be done before the consumer has found its coordinator.
+        wait_until(lambda: commits.acknowledged > kills, "offsets are committed")
     finally:
         for running in clients:
             running.finish()
     assert not [failure for account in accounts for failure in account.failures]
     assert not commits.faults
-    assert commits.acknowledged > kills
     return Outcome(kills, check(broker.bootstrap, topic, PARTITIONS, accounts), commits.acknowledged)
 
 

@@ -59,7 +59,8 @@ class OffsetCommits:
                 found = self._consumer.committed([TopicPartition(self._topic, 0)], timeout=30)[0].offset
             except KafkaException:
                 continue
-            if not self.acknowledged <= found <= self.attempted:
+            # Without a stored commit, `found` is negative. That is correct until one is acknowledged.
+            if not self.acknowledged <= max(found, 0) <= self.attempted:
                 self.faults.append(f"{found} is committed, {self.acknowledged} was acknowledged")
             return
         self.faults.append("the committed offset could not be read")
