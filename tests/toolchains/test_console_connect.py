@@ -68,8 +68,8 @@ def test_connectors_are_shown_and_controlled(worker: str, tmp_path: Path) -> Non
     async def use() -> None:
         for name, file in (("good one", tmp_path / "out"), ("bad", tmp_path / "missing" / "out")):
             settings = json.dumps({**sink, "file": str(file)})
-            assert await clusters.create(cluster, {"name": name, "settings": settings}) == name
-            assert (await clusters.find(cluster, name)).settings["topics"] == "lines"
+            assert await repeated(partial(clusters.create, cluster, {"name": name, "settings": settings})) == name
+            assert (await repeated(partial(clusters.find, cluster, name))).settings["topics"] == "lines"
         await wait_for("good one", "RUNNING", "RUNNING")
         failed = await wait_for("bad", "RUNNING", "FAILED")
         assert "missing/out" in failed.tasks[0].trace
@@ -82,12 +82,13 @@ def test_connectors_are_shown_and_controlled(worker: str, tmp_path: Path) -> Non
         await wait_for("bad", "RUNNING", "RUNNING")
         await change("bad", {"action": "restart"})
         await wait_for("bad", "RUNNING", "RUNNING")
-        found = await clusters.read()
+        found = await clusters.read(DEADLINE_S)
         assert [(each.name, each.kind, each.failed) for each in found.connectors] == [
             ("bad", "sink", 0),
             ("good one", "sink", 0),
         ]
-        sinks = [each.name for each in (await clusters.choices(cluster, "FileStreamSink")).settings if each.is_required]
+        choices = await repeated(partial(clusters.choices, cluster, "FileStreamSink"))
+        sinks = [each.name for each in choices.settings if each.is_required]
         assert "topics" not in sinks
         await change("bad", {"action": "stop"})
         await wait_for("bad", "STOPPED")
@@ -95,7 +96,7 @@ def test_connectors_are_shown_and_controlled(worker: str, tmp_path: Path) -> Non
         await change("bad", {"action": "settings", "settings": settings_text(failed.settings)})
         await change("bad", {"action": "delete", "confirm": "bad"})
         with pytest.raises(HttpError, match="Connector bad not found"):
-            await clusters.find(cluster, "bad")
+            await repeated(partial(clusters.find, cluster, "bad"))
         for typed in (" padded ", "a;b?c#d+e&f=[ë]<😀>'\"^|", "😀" * NAME_CHARACTERS_MAX):
             settings = json.dumps({**sink, "file": str(tmp_path / "out"), "name": typed})
             name = await repeated(partial(clusters.create, cluster, {"settings": settings}))

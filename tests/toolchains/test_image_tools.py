@@ -10,11 +10,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from support.mirrors import connected
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders
 from support.processes.confluent import deliver, producer
 from support.toolchains.installs import ROOT
 from support.toolchains.kafka_tools import Finished, KafkaTools
+from support.waiting import wait_until
+
+from millstream.broker.client.reassignments import running_moves
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 TIMEOUT_S = 60
@@ -38,6 +42,7 @@ def ours(cluster: ClusterProcess, tmp_path: Path) -> Tool:
         link = tmp_path / f"{tool}.sh"
         if not link.exists():
             link.symlink_to(ROOT / "docker/image/kafka-tool")
+        cluster.wait_until_applied()  # the tools ask any node
         finished = subprocess.run(
             ["bash", link, "--bootstrap-server", cluster.bootstrap, *arguments],
             env={**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"},
@@ -52,9 +57,11 @@ def ours(cluster: ClusterProcess, tmp_path: Path) -> Tool:
 
 @pytest.fixture
 def kafkas(kafka_tools: KafkaTools, cluster: ClusterProcess) -> Tool:
-    return lambda tool, *arguments: kafka_tools.run(
-        tool, "--bootstrap-server", cluster.bootstrap, *arguments, succeeds=False
-    )
+    def run(tool: str, *arguments: str) -> Finished:
+        cluster.wait_until_applied()
+        return kafka_tools.run(tool, "--bootstrap-server", cluster.bootstrap, *arguments, succeeds=False)
+
+    return run
 
 
 def write_json(path: Path, content: object) -> str:
@@ -120,8 +127,10 @@ def test_partitions_are_moved_by_either_tool_with_the_files_of_the_other(
         started = moves(reassign, "--execute", *file, "--throttle", "10000000")
         assert started.lines[0] == "Current partition replica assignment"
         assert started.lines[-1] == "Successfully started partition reassignments for moved-0,moved-1"
-        while "in progress" in (verified := verifies(reassign, "--verify", *file)).output:
-            pass  # the test's timeout ends it
+        # If a move ends during `--verify`, the tool may ask a node that still has the former replicas.
+        with connected(cluster.bootstrap) as client:
+            wait_until(lambda: not running_moves(client))
+        verified = verifies(reassign, "--verify", *file)
         assert verified.lines[:3] == [
             "Status of partition reassignment:",
             "Reassignment of partition moved-0 is completed.",

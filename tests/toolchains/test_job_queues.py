@@ -17,7 +17,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
 from support.toolchains.client_process import Client
-from support.waiting import pause
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.share_groups import share_offsets
@@ -66,8 +66,8 @@ def assert_each_ran_once(bootstrap: str, group: str, jobs: list[str], by_worker:
     assert [bool(ran) for ran in by_worker] == [True] * WORKERS
     # Nothing is left that a later worker would run again.
     with connected(bootstrap) as client:
-        while any(each.lag for each in share_offsets(client, group).values()):
-            pause()  # A client may close before its last acknowledgement is stored.
+        # A client may close before its last acknowledgement is stored.
+        wait_until(lambda: not any(each.lag for each in share_offsets(client, group).values()))
         assert not any(each.expired_locks for each in share_offsets(client, group).values())
 
 

@@ -23,6 +23,7 @@ from support.processes.confluent import (
 from support.processes.secure_broker import ALICE, SCRAM_PASSWORD
 from support.toolchains.plain_kafka import PlainKafka
 from support.toolchains.secure_kafka import SecureKafka
+from toolchains.markers import wait_for_markers
 
 import millstream
 from millstream.broker.client.mirrors import MirrorStatus, describe_mirrors
@@ -74,6 +75,7 @@ def test_committed_records_are_equal_when_others_were_aborted(mirrored: Mirrored
         client.begin_transaction()
         deliver(client, "aborted", [{"value": b"%d-%d" % (number, each)} for each in range(5)])
         client.abort_transaction(TIMEOUT_S) if number % 3 == 0 else client.commit_transaction(TIMEOUT_S)
+    wait_for_markers(mirrored.source, "aborted")
     mirrored.copy("aborted")
     found = committed_values(mirrored.target, "aborted")
     assert found == committed_values(mirrored.source, "aborted")

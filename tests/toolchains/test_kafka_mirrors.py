@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 from support.processes.broker_process import StartBroker
 from support.processes.confluent import consumer, create_topic, deliver, producer, take
 from support.toolchains.secure_kafka import SecureKafka
+from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
 
@@ -52,10 +52,7 @@ def test_programs_only_change_their_address(start_broker: StartBroker, tmp_path:
         assert read(here.bootstrap, 90) == list(range(60, 150))
 
         assert not run(["mirrors", "create", "back", "--to", old, "--topics", TOPIC, "-b", here.bootstrap])
-        deadline = time.monotonic() + TIMEOUT_S
-        while run(["mirrors", "sync", "back", "-b", here.bootstrap]):
-            assert time.monotonic() < deadline
-            time.sleep(0.5)  # the mirror works in another process
+        wait_until(lambda: not run(["mirrors", "sync", "back", "-b", here.bootstrap]))
         assert not run(["mirrors", "delete", "back", "-b", here.bootstrap])
         write(old, 200)
         assert read(old, 150) == list(range(150, 300))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 from confluent_kafka import Producer
@@ -13,7 +15,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders
 from support.toolchains.kafka_tools import Finished, KafkaTools
-from support.waiting import pause
+from support.waiting import wait_until
 
 pytestmark = [pytest.mark.toolchain, pytest.mark.timeout(600)]
 Tool = Callable[..., Finished]
@@ -31,18 +33,19 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess
         yield running
 
 
+def run(kafka_tools: KafkaTools, cluster: ClusterProcess, tool: str, *arguments: str, **how: Any) -> Finished:
+    cluster.wait_until_applied()  # the tools ask any node
+    return kafka_tools.run(tool, "--bootstrap-server", cluster.bootstrap, *arguments, **how)
+
+
 @pytest.fixture
 def reassign(kafka_tools: KafkaTools, cluster: ClusterProcess) -> Tool:
-    return lambda *arguments, **how: kafka_tools.run(
-        "kafka-reassign-partitions", "--bootstrap-server", cluster.bootstrap, *arguments, **how
-    )
+    return partial(run, kafka_tools, cluster, "kafka-reassign-partitions")
 
 
 @pytest.fixture
 def configs(kafka_tools: KafkaTools, cluster: ClusterProcess) -> Tool:
-    return lambda *arguments, **how: kafka_tools.run(
-        "kafka-configs", "--bootstrap-server", cluster.bootstrap, *arguments, **how
-    )
+    return partial(run, kafka_tools, cluster, "kafka-configs")
 
 
 @pytest.fixture
@@ -80,9 +83,7 @@ def test_throttled_reassignment_completes_and_its_throttle_is_removed(
     assert f"leader.replication.throttled.rate={RATE}" in of_broker
     assert f"follower.replication.throttled.rate={RATE}" in of_broker
 
-    while set(leaders(cluster, filled)[0][1]) != {2, 3}:
-        assert time.monotonic() < began_s + TIMEOUT_S
-        pause()
+    wait_until(lambda: set(leaders(cluster, filled)[0][1]) == {2, 3})
     # RATE limits the total bytes that broker 1 sends to both followers. Each follower may have started one more fetch
     # below the limit. So the reassignment cannot be faster than this on any computer.
     sent_bytes = 2 * RECORDS * RECORD_BYTES

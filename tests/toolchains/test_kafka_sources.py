@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from support.mirrors import Mirrored, connected, stored_batches
 from support.processes.confluent import consumer, create_topic, deliver, producer, read_partition, take
 from support.toolchains.old_kafka import KafkaWithZooKeeper, release
 from support.toolchains.plain_kafka import PlainKafka
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.acls import EVERYTHING, acls_for, create_acls, describe_acls
@@ -216,10 +216,7 @@ def test_topics_go_back_to_a_former_release(oldest: Source, target: millstream.C
     with connected(here) as client:
         commit_offsets(client, "billing", {("orders", 0): 50})
     assert not run(["mirrors", "create", "back", "--to", there, "--topics", "orders", "-b", here])
-    deadline = time.monotonic() + TIMEOUT_S
-    while run(["mirrors", "sync", "back", "-b", here]):
-        assert time.monotonic() < deadline
-        time.sleep(0.5)  # the mirror works in another process
+    wait_until(lambda: not run(["mirrors", "sync", "back", "-b", here]))
     assert [record.value() for record in read_partition(there, "orders")] == [b"%d" % number for number in range(100)]
     assert settings_of(there, "orders")["retention.ms"] == "111111111"
     with connected(there) as client:

@@ -13,6 +13,7 @@ from support.processes.confluent import DEADLINE_S, deliver, producer, read_part
 from support.processes.raw_client import RawClient
 from support.toolchains.client_process import Client
 from support.toolchains.kafka_tools import KafkaTools, command_of
+from toolchains.markers import wait_for_markers
 
 from millstream.protocol.messages.transaction_states import DescribeTransactionsRequest
 
@@ -23,6 +24,7 @@ only_java = pytest.mark.parametrize("client", ["java"], indirect=True)
 
 
 def committed_values(bootstrap: str, topic: str) -> list[str]:
+    wait_for_markers(bootstrap, topic)
     records = read_partition(bootstrap, topic, isolation_level="read_committed")
     return [(record.value() or b"").decode() for record in records]
 

@@ -13,6 +13,7 @@ from support.mirrors import Mirrored, connected, stored_batches
 from support.processes.confluent import create_topic, deliver, producer, read_partition
 from support.toolchains.kafka_tools import KafkaTools
 from support.toolchains.plain_kafka import PlainKafka
+from toolchains.markers import wait_for_markers
 
 import millstream
 from millstream.broker.client.configs import Alterations, alter_configs
@@ -51,6 +52,7 @@ def write_transactions(bootstrap: str) -> None:
         for partition in range(PARTITIONS):
             client.produce("orders", b"%d" % number, partition=partition)
         client.abort_transaction() if number % 3 == 0 else client.commit_transaction()
+    wait_for_markers(bootstrap, "orders")
 
 
 def write_compacted(source: PlainKafka) -> None:

@@ -71,7 +71,7 @@ class JobQueues(Feature):
             set_start_offsets(client, GROUP, dict.fromkeys(PARTITIONS, 0))
 
         await run.until_none("queue is not created", lambda: run.cluster.administer(create))
-        # It bypasses the proxy, so that each job has a known offset. Other workloads test producers.
+        # It bypasses the proxy. Other workloads test producers.
         direct = ",".join(f"127.0.0.1:{node.direct_port}" for node in run.cluster.nodes)
         self._producer = Producer({"bootstrap.servers": direct, "enable.idempotence": True, "log_level": 0})
 
@@ -119,12 +119,15 @@ class JobQueues(Feature):
         while len(results) < count:
             await asyncio.to_thread(self._producer.flush, 1)
         for error, message in results:
-            if error is not None or message.offset() is None:
+            if error is not None:
                 raise Stuck("no writes", f"a job was not written: {error}")
             ledger = self._ledgers[message.partition()]
-            ledger.produced.add(message.offset())
+            # librdkafka reports no offset for a batch that only the success of the next one has acknowledged.
+            # Reports keep their order, and this is the only producer of the topic.
+            offset = len(ledger.produced) if message.offset() is None else message.offset()
+            ledger.produced.add(offset)
             if message.value() == b"far ahead":
-                ledger.far_ahead.add(message.offset())
+                ledger.far_ahead.add(offset)
 
     async def _delete(self, random: Random) -> object:
         """Like retention, it does not ask whether the jobs are finished. Returns what was refused."""
