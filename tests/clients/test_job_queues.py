@@ -12,7 +12,7 @@ from confluent_kafka import AcknowledgeType, ShareConsumer
 from support.processes.confluent import deliver, producer
 from support.processes.share_consumers import configure_group
 from support.share_groups.wire import Member
-from support.waiting import pause, wait_until
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.share_groups import share_offsets
@@ -148,11 +148,12 @@ def test_jobs_of_a_new_group_are_counted_before_one_is_finished(cluster: millstr
     worker = ShareConsumer({"bootstrap.servers": cluster.bootstrap, "group.id": "untouched"})
     worker.subscribe(["untouched"])
     with connected(cluster.bootstrap) as client:
-        while not (offsets := share_offsets(client, "untouched")):
+        # The lag is unknown if the node could not count the jobs within a second.
+        while not (lags := [each.lag for each in share_offsets(client, "untouched").values() if each.lag is not None]):
             worker.poll(0.2)
         worker.close()
 
-    assert [each.lag for each in offsets.values()] == [3]
+    assert lags == [3]
 
 
 def test_group_may_lock_jobs_for_an_hour_and_try_them_25_times(capsys: pytest.CaptureFixture[str]) -> None:
@@ -184,8 +185,7 @@ def test_failed_job_comes_again_at_once_after_a_redrive(cluster: millstream.Clus
     )
     deliver(producer(cluster.bootstrap, compression_type="lz4"), kind, [job])
     work(cluster, kind, 1, AcknowledgeType.REJECT)
-    while not cluster.records(f"dlq.{kind}"):
-        pause()  # The dead letter is written after the acknowledgement.
+    wait_until(lambda: cluster.records(f"dlq.{kind}"), "the dead letter is written after the acknowledgement")
 
     assert run(["groups", "redrive", kind, "--execute"]) == 0
 

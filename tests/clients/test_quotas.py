@@ -13,7 +13,7 @@ from support.log.batches import batch
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, deliver, poll_until, producer, read_partition
 from support.processes.raw_client import RawClient
-from support.waiting import pause
+from support.waiting import wait_until
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
@@ -55,8 +55,7 @@ def wait_until_applied(broker: BrokerProcess, entity: dict[str, str | None]) -> 
         for kind, name in entity.items()
     ]
     with RawClient(broker.bootstrap) as client:
-        while not client.call(DescribeClientQuotasRequest(components=parts, strict=True), version=1).entries:
-            pause()
+        wait_until(lambda: client.call(DescribeClientQuotasRequest(components=parts, strict=True), version=1).entries)
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from moto.server import ThreadedMotoServer
 from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
-from support.waiting import pause
+from support.waiting import wait_until
 
 from millstream.broker.tools.cli.app import run
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
@@ -57,6 +57,10 @@ def write_transactions(broker: BrokerProcess, topic: str) -> list[bytes]:
         else:
             client.commit_transaction(DEADLINE_S)
             committed += values
+    with Wire(broker.bootstrap) as wire:
+        # EndTxn is answered before the marker is written. Until then, consumers do not see the last transaction.
+        end = TRANSACTIONS * (len(values) + 1)
+        wait_until(lambda: wire.fetch(topic, end - 1).last_stable_offset == end, "the last marker is written")
     return committed
 
 
@@ -88,10 +92,8 @@ def test_clients_read_all_records_also_after_the_broker_was_killed(
     tiered = {"remote.storage.enable": "true", "local.retention.bytes": "1", "internal.segment.bytes": "4000"}
     create_topic(broker.bootstrap, topic, configs=tiered)
     committed = write_transactions(broker, topic)
-    deadline = time.monotonic() + DEADLINE_S
-    while (local_start := earliest_local(broker, topic)) < len(committed):
-        assert time.monotonic() < deadline, broker.log_text()
-        pause()
+    wait_until(lambda: earliest_local(broker, topic) >= len(committed), "the old records are only in the bucket")
+    local_start = earliest_local(broker, topic)
 
     assert run(["topics", "describe", topic, "--json", "-b", broker.bootstrap]) == 0
     [partition] = json.loads(capsys.readouterr().out)[0]["partitions"]

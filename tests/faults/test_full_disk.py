@@ -23,7 +23,7 @@ from support.faults.wire import Wire
 from support.log.batches import batch, records_of
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import consumer, create_topic, take
-from support.waiting import pause, wait_until
+from support.waiting import wait_until
 
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.protocol.errors import ErrorCode
@@ -340,10 +340,7 @@ def test_partition_is_opened_later_when_the_disk_was_full_at_the_start(
             assert ErrorCode(wire.fetch("t").error_code) is ErrorCode.KAFKA_STORAGE_ERROR
             assert broker.log_text().count("partition t-0 is offline and will be opened when the disk allows it") == 1
             disk.free()
-            deadline = time.monotonic() + DEADLINE_S
-            while wire.fetch("t").error_code != ErrorCode.NONE:
-                assert time.monotonic() < deadline, broker.log_text()
-                pause()
+            wait_until(lambda: wire.fetch("t").error_code == ErrorCode.NONE, "the partition is opened")
             producer.check(wire)
             assert [producer.send(partition) for partition in (0, 1)] == [ErrorCode.NONE] * 2
         broker.kill()

@@ -14,7 +14,7 @@ from kafka import KafkaConsumer, TopicPartition
 from support.processes.broker_process import BrokerProcess
 from support.processes.confluent import DEADLINE_S, deliver, read_partition, take
 from support.processes.confluent_admin import refusal
-from support.waiting import pause
+from support.waiting import wait_until
 
 MESSAGE_BYTES_MAX = 6 * 1024 * 1024
 PRODUCER: dict[str, Any] = {
@@ -109,14 +109,11 @@ def test_topic_is_created_when_a_consumer_with_auto_creation_subscribes(
     """kafka-python requests auto-creation for its subscription."""
     reader = KafkaConsumer(topic, bootstrap_servers=broker.bootstrap, group_id=topic, auto_offset_reset="earliest")
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
-    deadline = time.monotonic() + DEADLINE_S
 
     with ThreadPoolExecutor(1) as pool:
         # A single call, because kafka-python 3.0.12 loses an assignment that arrives between two polls.
         polling = pool.submit(reader.poll, timeout_ms=1000 * DEADLINE_S)
-        while topic not in admin.list_topics(timeout=DEADLINE_S).topics:
-            assert time.monotonic() < deadline
-            pause()
+        wait_until(lambda: topic in admin.list_topics(timeout=DEADLINE_S).topics, "the topic is created")
         deliver(producer, topic, [{"value": b"first"}])
         found = polling.result()
 
