@@ -46,6 +46,8 @@ def millstream(cluster: ClusterProcess, capfd: pytest.CaptureFixture[str]) -> Ru
         exit_code = run([*arguments, "-b", cluster.bootstrap])
         output = capfd.readouterr()
         assert exit_code == code, output
+        if arguments[:2] == ("topics", "create"):
+            cluster.wait_until_applied()  # the controller has answered, and the next command may ask another node
         return json.loads(output.out) if "--json" in arguments else output.out + output.err
 
     return call

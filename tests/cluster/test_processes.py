@@ -57,8 +57,8 @@ class Service(BrokerProcess):
         for pid in path.read_text().split():
             with suppress(OSError):  # it has just ended
                 arguments = Path(f"/proc/{pid}/cmdline").read_bytes().decode().split("\0")
-            if title := next((each for each in arguments if "(node " in each), ""):
-                found[int(title.rpartition("node ")[2].rstrip(")"))] = int(pid)
+                if title := next((each for each in arguments if "(node " in each), ""):
+                    found[int(title.rpartition("node ")[2].rstrip(")"))] = int(pid)
         return found
 
     def leaders(self) -> set[int]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from typing import Any
 
 import pytest
@@ -11,6 +11,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
 from support.processes.raw_client import RawClient
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -47,14 +48,19 @@ def headers(offset: int) -> list[Header]:
 
 
 def leader_of(client: Client, topic: str) -> int:
-    [found] = client.metadata([topic]).topics
-    return found.partitions[0].leader_id
+    """Waits until the node that answers `client` knows the topic."""
+    [partition] = wait_until(lambda: client.metadata([topic]).topics[0].partitions, f"{topic} is known")
+    return partition.leader_id
 
 
 def create(bootstrap: str, topic: str, *replicas: int) -> None:
+    """Returns when every node knows the topic."""
     new = NewTopic(topic, num_partitions=1, replica_assignment=[list(replicas)])
     client = AdminClient({"bootstrap.servers": bootstrap})
     client.create_topics([new])[topic].result()
+    for address in parse_addresses(bootstrap):
+        with closing(Client(Bootstrap([address], 30.0))) as node:
+            leader_of(node, topic)
 
 
 def test_letter_that_waits_for_a_replica_is_not_written_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -128,10 +128,7 @@ def test_last_in_sync_replica_does_not_lead_until_its_disk_is_back(cluster: Clus
     shutil.rmtree(node.data_directory)
     shutil.move(kept, node.data_directory)
     node.start()
-    deadline = time.monotonic() + PATIENCE_S
-    while leader_and_isr(cluster, "only-here")[0] != VICTIM:
-        assert time.monotonic() < deadline, leader_and_isr(cluster, "only-here")
-        pause()
+    wait_until(lambda: leader_and_isr(cluster, "only-here")[0] == VICTIM, "the victim leads again")
     assert stored(cluster, VICTIM, "only-here") == [b"acknowledged"]
 
 
@@ -182,26 +179,19 @@ def test_unclean_election_accepts_the_loss_and_chooses_the_replica_with_records(
 def test_voter_gets_its_vote_back_when_its_volume_was_mounted_late(cluster: ClusterProcess) -> None:
     """It votes with the empty directory first, and the metadata log then names that directory."""
     node = cluster.nodes[VICTIM]
-    deadline = time.monotonic() + PATIENCE_S
-    while not any(own := voters(cluster)[VICTIM]):  # a new cluster first has no directory ids
-        assert time.monotonic() < deadline
-        pause()
+    own = wait_for_voters(cluster)[VICTIM]  # a new cluster first has no directory ids
     node.kill()
     volume = node.data_directory.with_name("volume")
     node.data_directory.rename(volume)
     node.start()
-    while voters(cluster).get(VICTIM) in (None, own):
-        assert time.monotonic() < deadline, voters(cluster)
-        pause()
+    wait_until(lambda: voters(cluster).get(VICTIM) not in (None, own), "the empty directory votes")
     node.kill()
     shutil.rmtree(node.data_directory)
     volume.rename(node.data_directory)
 
     node.start()
 
-    while voters(cluster).get(VICTIM) != own:
-        assert time.monotonic() < deadline, voters(cluster)
-        pause()
+    wait_until(lambda: voters(cluster).get(VICTIM) == own, "the volume votes again")
 
 
 def test_voter_does_not_start_when_only_its_metadata_log_is_missing(cluster: ClusterProcess) -> None:
@@ -232,10 +222,7 @@ def test_node_without_metadata_joins_its_cluster_and_keeps_its_partitions(cluste
 
     wait_until_in_sync(cluster, "everywhere", VICTIM, OTHER, THIRD)
     assert {name: path.stat().st_ino for name, path in segments.items()} == files
-    deadline = time.monotonic() + PATIENCE_S
-    while voters(cluster).keys() != cluster.nodes.keys():
-        assert time.monotonic() < deadline, voters(cluster)
-        pause()
+    wait_until(lambda: voters(cluster).keys() == cluster.nodes.keys(), "all nodes are voters")
     # The cluster cannot know that this is the former disk, so an operator has to accept it.
     assert leader_and_isr(cluster, "only-here")[0] == -1
     accept = ["partitions", "elect-leaders", "only-here:0", "--unclean", "--yes"]
@@ -280,13 +267,11 @@ def start_last(cluster: ClusterProcess, node_id: int) -> None:
 
 
 def wait_until_listening(port: int) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while True:
+    def is_open() -> bool:
         with socket.socket() as client:
-            if client.connect_ex(("127.0.0.1", port)) == 0:
-                return
-        assert time.monotonic() < deadline, port
-        pause()
+            return client.connect_ex(("127.0.0.1", port)) == 0
+
+    wait_until(is_open, f"port {port} is open")
 
 
 def test_old_copy_of_a_disk_does_not_lead_when_all_nodes_were_killed_at_once(tmp_path: Path) -> None:
