@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Content: TypeAlias = bytes | str
 Records: TypeAlias = Content | Iterable[Content | tuple[Content | None, Content | None]]
+PartitionCondition: TypeAlias = Callable[["MetadataResponsePartition"], bool]
 
 # How long a cluster may take to reach a state that a test waits for.
 WAIT_TIMEOUT_S = 30.0
@@ -62,7 +63,7 @@ class ClusterClient:
             )
         )
         self._wait_until(
-            lambda: self._ask(lambda client: client.retry(lambda: _all_know(client, topic, self._serving(client)))),
+            lambda: self._all_nodes_report(topic, lambda partition: partition.leader_id >= 0),
             f"all nodes know topic {topic}",
         )
 
@@ -134,8 +135,13 @@ class ClusterClient:
         """Wait until all replicas of a topic are in sync: `cluster.wait_until_in_sync("orders")`.
 
         Then any single node can be killed without losing records."""
+
+        def is_in_sync(partition: MetadataResponsePartition) -> bool:
+            return set(partition.isr_nodes) == set(partition.replica_nodes)
+
+        # One node is not enough: after a pause, its metadata may still have the ISR from before.
         self._wait_until(
-            lambda: all(set(each.isr_nodes) == set(each.replica_nodes) for each in self._partitions(topic)),
+            lambda: all(map(is_in_sync, self._partitions(topic))) and self._all_nodes_report(topic, is_in_sync),
             f"all replicas of {topic} are in sync",
         )
 
@@ -204,6 +210,10 @@ class ClusterClient:
     def _partitions(self, topic: str) -> list[MetadataResponsePartition]:
         return self._ask(lambda client: client.topics([topic])[0].partitions)
 
+    def _all_nodes_report(self, topic: str, holds: PartitionCondition) -> bool:
+        """Whether every node that responds knows the topic, and `holds` is true for each partition in its metadata."""
+        return self._ask(lambda client: client.retry(lambda: _all_report(client, self._serving(client), topic, holds)))
+
     def _wait_until(
         self,
         holds: Callable[[], bool],
@@ -221,8 +231,7 @@ class ClusterClient:
             pause_s = min(2 * pause_s, POLL_S_MAX)
 
 
-def _all_know(client: Client, topic: str, nodes: Collection[int]) -> bool:
-    """Whether the topic and its leaders are in the metadata of all these nodes."""
+def _all_report(client: Client, nodes: Collection[int], topic: str, holds: PartitionCondition) -> bool:
     from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 
     # A node that missed its heartbeats cannot be asked: the metadata omits its address until its next heartbeat.
@@ -231,7 +240,7 @@ def _all_know(client: Client, topic: str, nodes: Collection[int]) -> bool:
     request = MetadataRequest(topics=[MetadataRequestTopic(name=topic)], allow_auto_topic_creation=False)
     for node in nodes:
         [found] = client.broker(node).send(request, MetadataResponse).topics
-        if found.error_code or any(partition.leader_id < 0 for partition in found.partitions):
+        if found.error_code or not all(map(holds, found.partitions)):
             return False
     return True
 

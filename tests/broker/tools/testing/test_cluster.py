@@ -11,13 +11,14 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Producer
 from support.processes.confluent import consumer, take
 from support.processes.ended import wait_until_ended
-from support.waiting import pause
+from support.waiting import wait_until
 
 import millstream
 from millstream.broker.client.client import Bootstrap, Client, parse_addresses
@@ -83,6 +84,26 @@ def test_other_nodes_take_over_from_a_paused_one(cluster: millstream.Cluster, to
     cluster.wait_until_in_sync(topic)
 
 
+def test_waiting_for_replicas_does_not_trust_the_old_metadata_of_a_resumed_node(
+    cluster: millstream.Cluster, topic: str
+) -> None:
+    cluster.create_topic(topic)
+    _, second, _ = parse_addresses(cluster.bootstrap)
+    with closing(Client(Bootstrap([second], PATIENCE_S))) as client:
+
+        def isr() -> set[int]:
+            return set(client.topics([topic])[0].partitions[0].isr_nodes)
+
+        cluster.pause(1)
+        try:
+            wait_until(lambda: 1 not in isr(), "node 1 has left the ISR")
+        finally:
+            cluster.resume(1)
+        cluster.wait_until_in_sync(topic)
+
+        assert isr() == {1, 2, 3}
+
+
 def test_creating_a_topic_waits_for_a_node_that_missed_its_heartbeats(cluster: millstream.Cluster, topic: str) -> None:
     """The operating system suspends the node, without a command of the test."""
     first, _, _ = parse_addresses(cluster.bootstrap)
@@ -91,11 +112,9 @@ def test_creating_a_topic_waits_for_a_node_that_missed_its_heartbeats(cluster: m
     with ThreadPoolExecutor(1) as pool:
         os.kill(pid, signal.SIGSTOP)
         try:
-            while 3 in client.brokers():
-                pause()
+            wait_until(lambda: 3 not in client.brokers(), "node 3 is fenced")
             creating = pool.submit(cluster.create_topic, topic, replication_factor=2)
-            while topic not in {each.name for each in client.topics(None)}:
-                pause()
+            wait_until(lambda: topic in {each.name for each in client.topics(None)}, "the topic exists")
         finally:
             os.kill(pid, signal.SIGCONT)
         creating.result()
