@@ -17,6 +17,7 @@ from typing import Any
 import pytest
 import typer.main
 from hypothesis import HealthCheck, settings
+from support.network.own_network import is_in_own_network, run_in_own_network
 from support.processes.broker_process import BrokerProcess, StartBroker, destroy_unused_clients
 from support.processes.broker_starter import BrokerStarter
 
@@ -113,13 +114,21 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         marks = {mark.name for mark in item.iter_markers()}
         if (
             folder in EXHAUSTIVE_FOLDERS
-            or marks & {"exhaustive", "toolchain", "timing"}
+            or marks & {"exhaustive", "toolchain", "timing", "own_network"}
             or ("mostly_exhaustive" in marks and "essential" not in marks)
         ):
             item.add_marker(pytest.mark.exhaustive)
             item.add_marker(pytest.mark.slow)
         elif folder in SLOW_FOLDERS or FIXTURES_WITH_PROCESSES.intersection(getattr(item, "fixturenames", ())):
             item.add_marker(pytest.mark.slow)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    if not pyfuncitem.get_closest_marker("own_network") or is_in_own_network():
+        return None
+    run_in_own_network(pyfuncitem)
+    return True
 
 
 # The running test, if it is not marked as slow.

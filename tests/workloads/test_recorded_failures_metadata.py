@@ -181,6 +181,7 @@ def test_partitions_are_shared_when_a_second_consumer_joins(broker: BrokerProces
         members.until(lambda: members.cover(4) and members.shares() == [2, 2])
 
 
+@pytest.mark.own_network
 def test_wildcard_address_is_not_advertised(start_broker: StartBroker) -> None:
     """D29: the address 0.0.0.0 was advertised, which clients take for their own host."""
     try:

@@ -178,7 +178,7 @@ def test_deleted_user_can_no_longer_follow_a_topic(url: str) -> None:
         events.read()
 
 
-@pytest.mark.exhaustive
+@pytest.mark.own_network
 def test_console_with_tls_has_the_certificate_of_the_listener(tmp_path: Path) -> None:
     broker = SecureBroker(tmp_path)
     broker.settings |= {"admin.port": "0", "admin.ssl.enable": "true", "admin.host": "0.0.0.0"}

@@ -86,6 +86,7 @@ def test_users_may_read_and_change_what_acls_allow(url: str) -> None:
         assert refused.value.http_status_code == 401
 
 
+@pytest.mark.own_network
 def test_clients_on_other_machines_use_tls_with_the_certificate_of_the_listener(tmp_path: Path) -> None:
     broker = SecureBroker(tmp_path)
     (port,) = free_ports(1)

@@ -1,0 +1,34 @@
+"""Runs a test in a network namespace of its own, so that no other machine can reach what it starts on 0.0.0.0."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+
+import pytest
+
+# Set in the environment of the pytest process that runs inside the namespace.
+IS_INSIDE = "MILLSTREAM_TEST_IN_OWN_NETWORK"
+IN_NAMESPACE = ["unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh"]
+
+
+def is_in_own_network() -> bool:
+    return IS_INSIDE in os.environ
+
+
+def run_in_own_network(test: pytest.Item) -> None:
+    """Run the test with another pytest process. Skips it where the system has no such namespaces."""
+    if not shutil.which("unshare") or subprocess.run([*IN_NAMESPACE, "true"], capture_output=True).returncode:
+        pytest.skip("listens on all interfaces, so it needs `unshare --map-root-user --net` and `ip`")
+    with tempfile.TemporaryDirectory() as directory:
+        outcome = subprocess.run(
+            [*IN_NAMESPACE, sys.executable, "-m", "pytest", "--quiet", f"--basetemp={directory}", test.nodeid],
+            cwd=test.config.rootpath,
+            env={**os.environ, IS_INSIDE: "1"},
+            capture_output=True,
+            text=True,
+        )
+    assert outcome.returncode == 0, outcome.stdout + outcome.stderr
