@@ -13,6 +13,7 @@ from kafka import TopicPartition as PythonTopicPartition
 from moto.server import ThreadedMotoServer
 from support.faults.wire import Wire
 from support.processes.broker_process import BrokerProcess, StartBroker
+from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import DEADLINE_S, create_topic, deliver, producer, read_partition
 from support.waiting import wait_until
 
@@ -57,10 +58,7 @@ def write_transactions(broker: BrokerProcess, topic: str) -> list[bytes]:
         else:
             client.commit_transaction(DEADLINE_S)
             committed += values
-    with Wire(broker.bootstrap) as wire:
-        # EndTxn is answered before the marker is written. Until then, consumers do not see the last transaction.
-        end = TRANSACTIONS * (len(values) + 1)
-        wait_until(lambda: wire.fetch(topic, end - 1).last_stable_offset == end, "the last marker is written")
+    wait_for_markers(broker.bootstrap, topic)
     return committed
 
 

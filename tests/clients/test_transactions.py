@@ -10,9 +10,8 @@ from aiokafka import AIOKafkaProducer
 from aiokafka import TopicPartition as AioTopicPartition
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from support.processes.broker_process import BrokerProcess, StartBroker
+from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import DEADLINE_S, consumer, create_topic, deliver, producer, read_partition, take
-from support.processes.raw_client import RawClient
-from support.waiting import wait_until
 
 # Only a test of this timeout waits for it. On a busy machine, the transaction's record must still arrive before it.
 SHORT_TRANSACTION_MS = 5000
@@ -32,12 +31,6 @@ def write(client: Producer, topic: str, *values: bytes) -> None:
 
 def committed_values(broker: BrokerProcess, topic: str) -> list[bytes | None]:
     return [record.value() for record in read_partition(broker.bootstrap, topic, isolation_level="read_committed")]
-
-
-def wait_for_marker(broker: BrokerProcess, topic: str) -> None:
-    """EndTxn is answered before the marker is written. Until then, consumers do not see the transaction."""
-    with RawClient(broker.bootstrap) as client:
-        wait_until(lambda: (found := client.fetch(topic, 0)).last_stable_offset == found.high_watermark > 0)
 
 
 def test_only_committed_transactions_are_read(broker: BrokerProcess, topic: str) -> None:
@@ -86,7 +79,7 @@ def test_replaced_producer_is_fenced(broker: BrokerProcess, topic: str) -> None:
     assert error.value.args[0].code() == KafkaError._FENCED
     write(successor, topic, b"successor")
     successor.commit_transaction(DEADLINE_S)
-    wait_for_marker(broker, topic)
+    wait_for_markers(broker.bootstrap, topic)
     assert committed_values(broker, topic) == [b"successor"]
 
 
@@ -122,7 +115,7 @@ def test_open_transaction_survives_a_crash_of_the_broker(
     broker.start()
 
     (client.commit_transaction if committed else client.abort_transaction)(DEADLINE_S)
-    wait_for_marker(broker, topic)
+    wait_for_markers(broker.bootstrap, topic)
     assert committed_values(broker, topic) == ([b"x"] if committed else [])
     [offset] = member.committed([TopicPartition(topic, 0)], DEADLINE_S)
     assert offset.offset == (7 if committed else -1001)

@@ -104,19 +104,21 @@ def test_rolling_restart_that_waits_for_safe_to_stop_fails_no_request(cluster):
     backlog = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     writer = Thread(target=write)
     writer.start()
-    for node_id, node in cluster.nodes.items():
-        wait_until(lambda node_id=node_id: check(cluster, node_id, "safe-to-stop") == "")
-        assert refused_writes(cluster, node_id) == []
-        assert node.stop() == 0
-        # The node needs some time to copy what it has missed.
-        for _ in range(BACKLOG_RECORDS):
-            backlog.produce("orders", RECORD)
-        assert backlog.flush(TIMEOUT_S) == 0
-        node.start()
-    written = len(outcomes)
-    wait_until(lambda: len(outcomes) > written)
-    stopping.set()
-    writer.join()
+    try:
+        for node_id, node in cluster.nodes.items():
+            wait_until(lambda node_id=node_id: check(cluster, node_id, "safe-to-stop") == "")
+            assert refused_writes(cluster, node_id) == []
+            assert node.stop() == 0
+            # The node needs some time to copy what it has missed.
+            for _ in range(BACKLOG_RECORDS):
+                backlog.produce("orders", RECORD)
+            assert backlog.flush(TIMEOUT_S) == 0
+            node.start()
+        written = len(outcomes)
+        wait_until(lambda: len(outcomes) > written)
+    finally:
+        stopping.set()
+        writer.join()
 
     assert [str(error) for error in outcomes if error is not None] == []
     assert [refused_writes(cluster, node_id) for node_id in cluster.nodes] == [[], [], []]

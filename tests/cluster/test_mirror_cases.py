@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, TopicPartition
 from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
 from support.processes.cluster_process import PATIENT
+from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import consumer, create_topic, deliver, delivery_error, producer, take
 from support.waiting import wait_until
 
@@ -84,13 +85,7 @@ def write_transactions(bootstrap: str) -> None:
         for record in range(5):
             client.produce("orders", b"%d-%d" % (number, record))
         client.abort_transaction() if number % 3 == 0 else client.commit_transaction()
-    # The last marker is written after the response to the commit.
-    with connected(bootstrap) as reader:
-
-        def end(*, read_committed: bool) -> int:
-            return list_offsets(reader, [PARTITION], LATEST, read_committed=read_committed)[PARTITION].offset
-
-        wait_until(lambda: end(read_committed=True) == end(read_committed=False), "no transaction is open")
+    wait_for_markers(bootstrap, "orders")
 
 
 def test_committed_records_are_equal_when_others_were_aborted(mirrored: Mirrored) -> None:

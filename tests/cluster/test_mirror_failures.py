@@ -7,9 +7,8 @@ import random
 import threading
 
 import pytest
-from support.mirrors import Mirrored, end_offsets, stored_batches
+from support.mirrors import Mirrored, stored_batches
 from support.processes.confluent import producer
-from support.waiting import wait_until
 
 import millstream
 
@@ -54,10 +53,7 @@ def test_nothing_is_lost_or_repeated_while_nodes_of_both_sides_are_killed() -> N
             choose.choice((cluster.kill, cluster.stop))(node)
             cluster.start(node)
         writer.stop()
-        mirrored.wait_until_copied("orders")
-        # The leaders of the copy have the records. Consumers get them when the followers have them, too.
-        ends = end_offsets(source.bootstrap, "orders")
-        wait_until(lambda: end_offsets(target.bootstrap, "orders") == ends, f"the high watermarks are {ends}")
+        mirrored.wait_until_readable("orders")
         for partition in range(PARTITIONS):
             copy = stored_batches(target.bootstrap, "orders", partition)
             assert copy == stored_batches(source.bootstrap, "orders", partition)

@@ -76,7 +76,7 @@ def test_compacted_topic_prints_the_newest_value_of_each_key(broker: BrokerProce
 
 @pytest.mark.exhaustive
 def test_benchmark_prints_a_result_for_each_acks_value(broker: BrokerProcess) -> None:
-    lines = run("benchmark.py", broker.bootstrap, "500ms").splitlines()
+    lines = run("benchmark.py", broker.bootstrap, "2s").splitlines()
     assert [line.partition(":")[0] for line in lines] == ["acks=1", "acks=all"]
 
 

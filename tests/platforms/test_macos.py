@@ -110,7 +110,7 @@ def test_backup_of_a_running_node_is_restored(node: BrokerProcess, tmp_path: Pat
 @pytest.mark.exhaustive
 @pytest.mark.parametrize("load", [[], ["--rate-limit", "500"], ["--acks", "0"], ["--mode", "round-trip"]])
 def test_benchmark_measures(node: BrokerProcess, tmp_path: Path, load: list[str]) -> None:
-    arguments = ["-b", node.bootstrap, "--duration", "1s", "--warmup-duration", "0s", *load]
+    arguments = ["-b", node.bootstrap, "--duration", "2s", "--warmup-duration", "0s", *load]
 
     assert "p99" in run("millstream", "bench", *arguments, directory=tmp_path)
 

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
 from support.mirrors import QUICK, Mirrored, connected, end_offsets, stored_batches
+from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import (
     consumer,
     create_topic,
@@ -23,7 +24,6 @@ from support.processes.confluent import (
 from support.processes.secure_broker import ALICE, SCRAM_PASSWORD
 from support.toolchains.plain_kafka import PlainKafka
 from support.toolchains.secure_kafka import SecureKafka
-from toolchains.markers import wait_for_markers
 
 import millstream
 from millstream.broker.client.mirrors import MirrorStatus, describe_mirrors
@@ -194,7 +194,7 @@ def test_copy_has_no_gap_while_its_leaders_move(kafka: PlainKafka) -> None:
             deliver(producer(kafka.bootstrap), "leaders", records)
             mirrored.wait_until_copied("leaders")
             target.start(node)
-        mirrored.wait_until_copied("leaders")
+        mirrored.wait_until_readable("leaders")
         for partition in range(partitions):
             copy = stored_batches(target.bootstrap, "leaders", partition)
             assert copy == stored_batches(kafka.bootstrap, "leaders", partition)

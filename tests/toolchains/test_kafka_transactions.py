@@ -8,12 +8,11 @@ from subprocess import PIPE, Popen
 
 import pytest
 from support.processes.cluster_process import ClusterProcess
-from support.processes.cluster_waits import wait_until_all_in_sync
+from support.processes.cluster_waits import wait_for_markers, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, deliver, producer, read_partition
 from support.processes.raw_client import RawClient
 from support.toolchains.client_process import Client
 from support.toolchains.kafka_tools import KafkaTools, command_of
-from toolchains.markers import wait_for_markers
 
 from millstream.protocol.messages.transaction_states import DescribeTransactionsRequest
 

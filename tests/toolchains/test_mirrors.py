@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 from support.mirrors import Mirrored, connected, stored_batches
+from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import create_topic, deliver, producer, read_partition
 from support.toolchains.kafka_tools import KafkaTools
 from support.toolchains.plain_kafka import PlainKafka
-from toolchains.markers import wait_for_markers
 
 import millstream
 from millstream.broker.client.configs import Alterations, alter_configs

@@ -21,6 +21,7 @@ from millstream.broker.client.mirrors import (
 from millstream.broker.client.offsets import list_offsets
 from millstream.protocol.messages.list_offsets import LATEST
 from millstream.protocol.records import LOG_OVERHEAD, read_batch_header
+from support.waiting import wait_until
 
 NAME = "main"
 DEADLINE_S = 60.0
@@ -98,6 +99,12 @@ class Mirrored:
             f"{topic} ends at {ends}",
         )
         return self.partitions(topic)
+
+    def wait_until_readable(self, topic: str) -> None:
+        """As `wait_until_copied`, for a target with several replicas: consumers get only what the followers have."""
+        self.wait_until_copied(topic)
+        ends = end_offsets(self.source, topic)
+        wait_until(lambda: end_offsets(self.target, topic) == ends, f"the high watermarks of {topic} are {ends}")
 
     def wait_for_partitions(self, topic: str, state: str = "MIRRORING") -> list[PartitionStatus]:
         """Return when all partitions of the copy have this state."""

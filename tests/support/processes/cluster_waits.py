@@ -6,10 +6,12 @@ import time
 
 from confluent_kafka.admin import AdminClient
 
+from millstream.broker.client.offsets import end_offsets
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
+from support.mirrors import connected
 from support.processes.cluster_process import ClusterProcess
 from support.processes.raw_client import RawClient
-from support.waiting import pause
+from support.waiting import pause, wait_until
 
 TIMEOUT_S = 60.0
 
@@ -21,6 +23,16 @@ def wait_for_coordinators(bootstrap: str) -> None:
             request = FindCoordinatorRequest(key_type=key_type, coordinator_keys=["any"])
             while client.call(request, version=4).coordinators[0].error_code:
                 pause()  # the test's timeout ends it
+
+
+def wait_for_markers(bootstrap: str, topic: str) -> None:
+    """Wait until no transaction is open in the topic. A coordinator answers EndTxn before it writes the markers."""
+    with connected(bootstrap) as client:
+        partitions = [(topic, index) for index in client.partitions(topic)]
+        wait_until(
+            lambda: end_offsets(client, partitions, read_committed=True) == end_offsets(client, partitions),
+            f"the markers in {topic}",
+        )
 
 
 def leaders(cluster: ClusterProcess, topic: str) -> dict[int, tuple[int, set[int]]]:
