@@ -45,6 +45,7 @@ async def client_hosts(listener: Listener, *addresses: str) -> list[str]:
     return hosts
 
 
+@pytest.mark.own_network
 @LOOPS
 def test_listener_without_host_accepts_ipv4_and_ipv6_on_one_port(new_loop: NewLoop) -> None:
     async def scenario() -> list[str]:
@@ -54,6 +55,7 @@ def test_listener_without_host_accepts_ipv4_and_ipv6_on_one_port(new_loop: NewLo
         assert sorted(runner.run(scenario())) == ["127.0.0.1", "::1"]
 
 
+@pytest.mark.own_network
 def test_listener_without_host_accepts_ipv4_when_the_host_has_no_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
     class SocketWithoutIpv6(socket.socket):
         def __init__(self, family: int = -1, *arguments: int, **options: int) -> None:
