@@ -25,7 +25,8 @@ def cluster(tmp_path):
     with ClusterProcess(tmp_path, settings={"admin.port": "0"}) as running:
         admin = AdminClient({"bootstrap.servers": running.bootstrap})
         admin.create_topics([NewTopic("payments", 1, 3, config={"segment.bytes": "1048576"})])["payments"].result(60)
-        running.wait_until_applied()  # a refused batch would be stored after later ones
+        # A leader that does not know the topic yet refuses the first batch. Its retry would come after later ones.
+        running.wait_until_applied()
         producer = Producer({"bootstrap.servers": running.bootstrap, "batch.num.messages": 50})
         for value in VALUES:
             producer.produce("payments", value, b"key", headers={"header": b"1"})

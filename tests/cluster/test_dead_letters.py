@@ -150,6 +150,6 @@ def test_operator_learns_why_dead_letters_are_not_written(
         return bool(described["offsets"][0]["waiting_dead_letters"] == 0)
 
     wait_until(lambda: letters(cluster, topic) == [0], "the dead letter is written")
-    wait_until(is_nothing_waiting, "the leader of the jobs has the response to its write")
+    wait_until(is_nothing_waiting, "the dead letter no longer counts as waiting")
     written = f'kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count{{group="{topic}"}}'
     assert metric(cluster, leader, written) == 1

@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
 from support.processes.cluster_process import ClusterProcess
-from support.processes.cluster_waits import leaders, wait_until_all_in_sync
+from support.processes.cluster_waits import leaders, wait_for_markers, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, consumer, deliver, producer, read_partition, take
-from support.waiting import wait_until
 
 RECORDS = 600
 RECORDS_PER_TRANSACTION = 20
@@ -102,11 +101,6 @@ def test_every_record_is_copied_once_while_the_coordinator_is_killed(cluster: Cl
             copier = Copier(cluster.bootstrap, source, target)
 
     assert len(stopped) >= 3
-    assert wait_until(lambda: complete_copy(cluster, target), "the last record is visible") == list(range(RECORDS))
-
-
-def complete_copy(cluster: ClusterProcess, target: str) -> list[int]:
-    """Empty until the last record is visible. Its transaction's marker may reach the committed offsets first."""
+    wait_for_markers(cluster.bootstrap, target)
     copied = read_partition(cluster.bootstrap, target, isolation_level="read_committed")
-    numbers = [int(record.value() or b"") for record in copied]
-    return numbers if RECORDS - 1 in numbers else []
+    assert [int(record.value() or b"") for record in copied] == list(range(RECORDS))

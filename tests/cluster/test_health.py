@@ -89,6 +89,7 @@ def refused_writes(cluster, node):
 
 
 def test_rolling_restart_that_waits_for_safe_to_stop_fails_no_request(cluster):
+    """Sessions are longer than the default: a node that is fenced after a stall makes requests fail, too."""
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap})
     admin.create_topics([NewTopic("orders", 6, 3)])["orders"].result()
     wait_until_all_in_sync(cluster, "orders")

@@ -8,7 +8,8 @@ from typing import TypeVar
 
 T = TypeVar("T")
 
-DEADLINE_S = 120.0
+# Shorter than pytest's timeout, so that a failure says what was awaited.
+DEADLINE_S = 100.0
 PAUSE_S = 0.05
 
 

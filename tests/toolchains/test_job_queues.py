@@ -67,7 +67,7 @@ def assert_each_ran_once(bootstrap: str, group: str, jobs: list[str], by_worker:
     # Nothing is left that a later worker would run again.
     with connected(bootstrap) as client:
         # A client may close before its last acknowledgement is stored.
-        wait_until(lambda: not any(each.lag for each in share_offsets(client, group).values()))
+        wait_until(lambda: {each.lag for each in share_offsets(client, group).values()} == {0})
         assert not any(each.expired_locks for each in share_offsets(client, group).values())
 
 

@@ -65,12 +65,12 @@ def kill_in_a_loop(
     accounts = [load.account for load in loads]
     try:
         for _ in range(kills):
+            _await_commit(commits)
             _await_progress(accounts, rng)
             end(broker)
             broker.start()
+        _await_commit(commits)
         _await_progress(accounts, rng)
-        # The producers may be done before the consumer has found its coordinator.
-        wait_until(lambda: commits.acknowledged > kills, "offsets are committed")
     finally:
         for running in clients:
             running.finish()
@@ -84,6 +84,12 @@ def _load(broker: BrokerProcess, spec: tuple[str, type[Load], str, bool], topic:
     account = Account(name, idempotent=idempotent)
     load: Load = kind(broker.bootstrap, account, topic, PARTITIONS, b"x" * padding_bytes, acks)  # type: ignore[call-arg, arg-type]
     return load
+
+
+def _await_commit(commits: OffsetCommits) -> None:
+    """Wait until the running broker has acknowledged a commit. The consumer may find it later than the producers."""
+    attempted = commits.attempted
+    wait_until(lambda: commits.acknowledged > attempted, "an offset is committed")
 
 
 def _await_progress(accounts: list[Account], rng: random.Random) -> None:

@@ -87,6 +87,7 @@ def test_other_nodes_take_over_from_a_paused_one(cluster: millstream.Cluster, to
 def test_waiting_for_replicas_does_not_trust_the_old_metadata_of_a_resumed_node(
     cluster: millstream.Cluster, topic: str
 ) -> None:
+    """Node 1 answers from its old metadata in about every second run. In the others it catches up first."""
     cluster.create_topic(topic)
     _, second, _ = parse_addresses(cluster.bootstrap)
     with closing(Client(Bootstrap([second], PATIENCE_S))) as client:
