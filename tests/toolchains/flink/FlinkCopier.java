@@ -24,6 +24,10 @@ public class FlinkCopier {
     public static void main(String[] arguments) throws Exception {
         String bootstrap = arguments[0];
         Configuration settings = new Configuration();
+        // By default, Flink's servers listen on all interfaces.
+        for (String key : new String[] {"rest.bind-address", "jobmanager.bind-host", "taskmanager.bind-host"}) {
+            settings.setString(key, "127.0.0.1");
+        }
         settings.set(CheckpointingOptions.CHECKPOINTING_INTERVAL, Duration.ofMillis(200));
         settings.set(CheckpointingOptions.CHECKPOINTS_DIRECTORY, "file://" + arguments[3]);
         settings.set(
