@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
 
 from millstream.broker.config import host_and_port
 from millstream.broker.controller.alive_brokers import ANSWER_MAX_S, UNKNOWN_INCARNATION, Probe
@@ -65,6 +66,9 @@ class VoterManager:
         self._second: dict[int, tuple[Address, float]] = {}
         self._features_of = features_of
         self._changing = asyncio.Lock()
+        # Nodes whose vote an operator took while they ran. A new node asks for a vote until it has seen itself as a
+        # voter with its directory id. If it is removed before that, its requests must not undo the removal.
+        self._removed: set[int] = set()
         # The proposal that writes the id of this node's data directory to the metadata log.
         self._recording: asyncio.Future[None] | None = None
 
@@ -73,6 +77,7 @@ class VoterManager:
 
         Nodes that join later need them, because their own configuration may list only some voters."""
         if not is_active:
+            self._removed.clear()  # the next controller may change the members
             return
         self._record_own_directory()
         if len(self._configured) < 2:
@@ -142,17 +147,20 @@ class VoterManager:
         if node_id in configuration.voters:
             await self._check_voter_directory(node_id, known, directory_id)
         elif node_id not in configuration:
-            await self._change(Change(ChangeKind.ADD_LEARNER, node_id, directory_id))
+            await self._add_learner(node_id, directory_id)
         elif known not in (NO_DIRECTORY, directory_id):
             # The node has a new disk, without the entries that it acknowledged before.
             await self._replace(node_id, directory_id)
-        elif begins_as_voter and node_id in self._configured:
+        elif begins_as_voter and node_id in self._configured and node_id not in self._removed:
             await self.add(node_id, directory_id, [])
             logger.warning("node %d has caught up with its new data directory and is a voter again", node_id)
 
     async def _check_voter_directory(self, node_id: int, known: bytes, directory_id: bytes) -> None:
         if known == NO_DIRECTORY:
-            await self._change(Change(ChangeKind.ADD_VOTER, node_id, directory_id))
+            async with self._one_change():
+                # An operator may have removed the voter while this waited.
+                if node_id in self._quorum.configuration.voters:
+                    await self._quorum.change_members([Change(ChangeKind.ADD_VOTER, node_id, directory_id)])
         elif known != directory_id:
             self._require_majority_without(node_id)
             logger.warning(
@@ -165,6 +173,10 @@ class VoterManager:
     async def _replace(self, node_id: int, directory_id: bytes) -> None:
         # Remove the learner and add it again, because the removal also resets the Raft leader's record of its progress.
         await self._change(Change(ChangeKind.REMOVE, node_id))
+        await self._add_learner(node_id, directory_id)
+
+    async def _add_learner(self, node_id: int, directory_id: bytes) -> None:
+        self._removed.discard(node_id)  # the operator removed the voter with the former directory, not this one
         await self._change(Change(ChangeKind.ADD_LEARNER, node_id, directory_id))
 
     def _require_majority_without(self, node_id: int) -> None:
@@ -221,6 +233,8 @@ class VoterManager:
         voters = self._quorum.configuration.voters
         if node_id not in voters or voters[node_id] not in (NO_DIRECTORY, directory_id):
             raise KafkaError(ErrorCode.VOTER_NOT_FOUND, f"node {node_id} with that directory id is not a voter")
+        if self._features_of(node_id) is not None:
+            self._removed.add(node_id)
         await self._change(Change(ChangeKind.ADD_LEARNER, node_id))
 
     async def forget(self, node_id: int) -> None:
@@ -234,13 +248,18 @@ class VoterManager:
             await self._change(Change(ChangeKind.REMOVE, node_id))
 
     async def _change(self, change: Change) -> None:
-        """Commit one change of the quorum's members, after waiting for all earlier changes.
+        async with self._one_change():
+            await self._quorum.change_members([change])
+
+    @asynccontextmanager
+    async def _one_change(self) -> AsyncIterator[None]:
+        """Wait for all earlier changes of the quorum's members, and make later ones wait until the block ends.
 
         Raft refuses a change while another is pending, and the nodes of a new cluster all ask to join at once."""
         async with self._changing:
             if self._recording is not None:
                 await asyncio.wait([self._recording])
-            await self._quorum.change_members([change])
+            yield
 
     async def _record_address(self, node_id: int, address: Address) -> None:
         if self._proposals.image.members.get(node_id) != address:

@@ -158,3 +158,34 @@ def test_controller_that_loses_its_vote_right_after_the_start_does_not_take_it_b
     world.run_for(10)
     assert removed not in leader.quorum.configuration.voters
     world.close()
+
+
+@pytest.mark.parametrize("seed", [1, 12])
+def test_controller_does_not_take_back_a_vote_that_it_lost_before_it_reported_its_directory(seed: int) -> None:
+    """With seed 1, its join request waits behind the removal. With seed 12, it arrives after it."""
+    world = World(seed)
+    cluster = SimulatedCluster(world)
+    cluster.start()
+    leader = removed = None
+
+    def has_voter_without_directory() -> bool:
+        nonlocal leader, removed
+        leader = next((each for each in cluster.brokers.values() if each.quorum and each.quorum.is_leader), None)
+        if leader is None or not leader.node._metadata_services.controller.is_active:
+            return False
+        voters = leader.quorum.configuration.voters
+        removed = max(
+            (each for each in voters if each != leader.node_id and voters[each] == NO_DIRECTORY), default=None
+        )
+        return removed is not None
+
+    world.run_until(has_voter_without_directory, within_s=20)
+    done = leader.process.spawn(leader.node._metadata_services.voters.remove(removed, NO_DIRECTORY))
+    world.run_until(done.done, within_s=10)
+    done.result()
+    world.run_for(10)
+    assert removed not in leader.quorum.configuration.voters
+
+    leader.process.spawn(leader.node._metadata_services.voters.add(removed, NO_DIRECTORY, []))
+    world.run_until(lambda: leader.quorum.configuration.voters.get(removed, NO_DIRECTORY) != NO_DIRECTORY, within_s=10)
+    world.close()
