@@ -9,7 +9,8 @@ has no directory id for this voter, the voter reports it to the leader.
 A voter that starts with an empty directory has lost its record of earlier votes, so it neither votes nor starts
 elections. The leader makes it a learner, which gets the log but does not vote, and a voter again once it has caught up.
 Until then, the file `waits-for-vote` in the data directory makes it keep asking to become a voter, also after a
-restart. A node that an operator removed from the voters does not have the file, so it does not ask.
+restart. A node deletes the file when it has its vote, so it does not ask after an operator has removed it from the
+voters. If it was removed before that, the active controller ignores its requests (controller/voters.py).
 """
 
 from __future__ import annotations

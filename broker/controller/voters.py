@@ -67,7 +67,8 @@ class VoterManager:
         self._features_of = features_of
         self._changing = asyncio.Lock()
         # Nodes whose vote an operator took while they ran. A new node asks for a vote until it has seen itself as a
-        # voter with its directory id. If it is removed before that, its requests must not undo the removal.
+        # voter with its directory id. If it is removed before that, its requests must not undo the removal. It
+        # stops asking after some seconds, so this is not stored.
         self._removed: set[int] = set()
         # The proposal that writes the id of this node's data directory to the metadata log.
         self._recording: asyncio.Future[None] | None = None
@@ -77,7 +78,7 @@ class VoterManager:
 
         Nodes that join later need them, because their own configuration may list only some voters."""
         if not is_active:
-            self._removed.clear()  # the next controller may change the members
+            self._removed.clear()  # other controllers may add or replace these nodes without this one noticing
             return
         self._record_own_directory()
         if len(self._configured) < 2:
@@ -138,8 +139,10 @@ class VoterManager:
     async def join(self, node_id: int, directory_id: bytes, address: Address, *, begins_as_voter: bool = False) -> None:
         """Begin to replicate the metadata log to the node `node_id` at `address`.
 
-        A voter keeps its vote only if `directory_id` is still that of its known data directory. Raises KafkaError
-        REQUEST_TIMED_OUT if the node must try again later."""
+        A voter keeps its vote only if `directory_id` is still that of its known data directory. With
+        `begins_as_voter`, a configured voter that is a learner gets its vote, unless an operator has just removed it.
+
+        Raises KafkaError REQUEST_TIMED_OUT if the node must try again later."""
         self._quorum.require_leader()
         await self._record_address(node_id, address)
         configuration = self._quorum.configuration
@@ -151,16 +154,16 @@ class VoterManager:
         elif known not in (NO_DIRECTORY, directory_id):
             # The node has a new disk, without the entries that it acknowledged before.
             await self._replace(node_id, directory_id)
-        elif begins_as_voter and node_id in self._configured and node_id not in self._removed:
+        elif node_id in self._removed:
+            # Without its directory id, a later replacement of its disk would not be noticed.
+            await self._record_directory(node_id, directory_id)
+        elif begins_as_voter and node_id in self._configured:
             await self.add(node_id, directory_id, [])
             logger.warning("node %d has caught up with its new data directory and is a voter again", node_id)
 
     async def _check_voter_directory(self, node_id: int, known: bytes, directory_id: bytes) -> None:
         if known == NO_DIRECTORY:
-            async with self._one_change():
-                # An operator may have removed the voter while this waited.
-                if node_id in self._quorum.configuration.voters:
-                    await self._quorum.change_members([Change(ChangeKind.ADD_VOTER, node_id, directory_id)])
+            await self._record_directory(node_id, directory_id)
         elif known != directory_id:
             self._require_majority_without(node_id)
             logger.warning(
@@ -170,13 +173,23 @@ class VoterManager:
             )
             await self._replace(node_id, directory_id)
 
+    async def _record_directory(self, node_id: int, directory_id: bytes) -> None:
+        """Write the directory id of a member that has none in the metadata log. The member keeps its role."""
+        async with self._one_change():
+            # Read the role only now: an operator may have changed it while this waited.
+            self._quorum.require_leader()
+            configuration = self._quorum.configuration
+            if node_id in configuration and configuration.directory_of(node_id) == NO_DIRECTORY:
+                kind = ChangeKind.ADD_VOTER if node_id in configuration.voters else ChangeKind.ADD_LEARNER
+                await self._quorum.change_members([Change(kind, node_id, directory_id)])
+
     async def _replace(self, node_id: int, directory_id: bytes) -> None:
         # Remove the learner and add it again, because the removal also resets the Raft leader's record of its progress.
         await self._change(Change(ChangeKind.REMOVE, node_id))
         await self._add_learner(node_id, directory_id)
 
     async def _add_learner(self, node_id: int, directory_id: bytes) -> None:
-        self._removed.discard(node_id)  # the operator removed the voter with the former directory, not this one
+        self._removed.discard(node_id)  # it joins as a new member, so an earlier removal does not apply to it
         await self._change(Change(ChangeKind.ADD_LEARNER, node_id, directory_id))
 
     def _require_majority_without(self, node_id: int) -> None:
@@ -233,7 +246,9 @@ class VoterManager:
         voters = self._quorum.configuration.voters
         if node_id not in voters or voters[node_id] not in (NO_DIRECTORY, directory_id):
             raise KafkaError(ErrorCode.VOTER_NOT_FOUND, f"node {node_id} with that directory id is not a voter")
-        if self._features_of(node_id) is not None:
+        is_connected = self._features_of(node_id) is not None
+        # A node that does not run is usually being replaced, and its successor should get the vote.
+        if is_connected:
             self._removed.add(node_id)
         await self._change(Change(ChangeKind.ADD_LEARNER, node_id))
 

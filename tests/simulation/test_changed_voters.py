@@ -10,6 +10,7 @@ import pytest
 from millstream.broker.metadata_log.election_policy import WAIT_S
 from millstream.raft import NO_DIRECTORY
 from simulation.cluster import SimulatedCluster
+from simulation.simulated_broker import SimulatedBroker
 from simulation.simulated_filesystem import SimulatedFilesystem
 from simulation.world import World
 
@@ -160,32 +161,45 @@ def test_controller_that_loses_its_vote_right_after_the_start_does_not_take_it_b
     world.close()
 
 
-@pytest.mark.parametrize("seed", [1, 12])
-def test_controller_does_not_take_back_a_vote_that_it_lost_before_it_reported_its_directory(seed: int) -> None:
-    """With seed 1, its join request waits behind the removal. With seed 12, it arrives after it."""
-    world = World(seed)
-    cluster = SimulatedCluster(world)
+def remove_voter_before_it_reports_its_directory(cluster: SimulatedCluster) -> tuple[SimulatedBroker, SimulatedBroker]:
+    """Start the cluster. Returns the active controller and the removed node, ten seconds after the removal."""
+    world, brokers = cluster.world, cluster.brokers.values()
     cluster.start()
-    leader = removed = None
 
-    def has_voter_without_directory() -> bool:
-        nonlocal leader, removed
-        leader = next((each for each in cluster.brokers.values() if each.quorum and each.quorum.is_leader), None)
-        if leader is None or not leader.node._metadata_services.controller.is_active:
-            return False
-        voters = leader.quorum.configuration.voters
-        removed = max(
-            (each for each in voters if each != leader.node_id and voters[each] == NO_DIRECTORY), default=None
-        )
-        return removed is not None
+    def active() -> list[SimulatedBroker]:
+        leaders = [each for each in brokers if each.quorum and each.quorum.is_leader]
+        return [each for each in leaders if each.node._metadata_services.controller.is_active]
 
-    world.run_until(has_voter_without_directory, within_s=20)
-    done = leader.process.spawn(leader.node._metadata_services.voters.remove(removed, NO_DIRECTORY))
+    world.run_until(active, within_s=20)
+    [leader] = active()
+    removed = [each for each in brokers if each is not leader][-1]
+    assert leader.quorum.configuration.voters[removed.node_id] == NO_DIRECTORY
+    done = leader.process.spawn(leader.node._metadata_services.voters.remove(removed.node_id, NO_DIRECTORY))
     world.run_until(done.done, within_s=10)
     done.result()
     world.run_for(10)
-    assert removed not in leader.quorum.configuration.voters
+    return leader, removed
 
-    leader.process.spawn(leader.node._metadata_services.voters.add(removed, NO_DIRECTORY, []))
-    world.run_until(lambda: leader.quorum.configuration.voters.get(removed, NO_DIRECTORY) != NO_DIRECTORY, within_s=10)
-    world.close()
+
+# With seed 1, the node's join request waits behind the removal. With seed 12, it arrives after it.
+@pytest.mark.parametrize("seed", [1, 12])
+def test_controller_does_not_take_back_a_vote_that_it_lost_before_it_reported_its_directory(seed: int) -> None:
+    cluster = SimulatedCluster(World(seed))
+
+    leader, removed = remove_voter_before_it_reports_its_directory(cluster)
+
+    assert removed.node_id not in leader.quorum.configuration.voters
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("seed", [1, 12])
+def test_controller_that_was_removed_at_the_start_gets_its_vote_with_a_new_disk(seed: int) -> None:
+    cluster = SimulatedCluster(World(seed))
+    leader, removed = remove_voter_before_it_reports_its_directory(cluster)
+
+    removed.kill()
+    removed.machine.disk.remove_directory("data")
+    removed.start()
+
+    cluster.world.run_until(lambda: removed.node_id in leader.quorum.configuration.voters, within_s=20)
+    cluster.world.close()
