@@ -6,6 +6,7 @@ import re
 
 import pytest
 import typer
+from support.boxed_text import unwrapped
 
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.commands import SUMMARIES, app_for
@@ -44,7 +45,7 @@ def test_help_has_whole_names_and_no_python_types(name, help_of):
 
 
 def test_help_shows_the_shared_options_with_default_and_variables(help_of):
-    text = " ".join(help_of("topics", "list", "--help").replace("│", " ").split())
+    text = unwrapped(help_of("topics", "list", "--help"))
 
     assert "--bootstrap-server, -b HOST:PORT,..." in text and "--json Print the result" in text
     assert "[default: 127.0.0.1:9092; env: MILLSTREAM_BOOTSTRAP_SERVERS, KAFKA_BOOTSTRAP_SERVERS]" in text

@@ -7,6 +7,7 @@ import gzip
 import json
 
 import pytest
+from support.boxed_text import unwrapped
 
 from millstream.broker.tools.cli.app import run
 
@@ -154,7 +155,7 @@ def test_file_of_kafkas_tools_can_have_a_byte_order_mark_but_no_repeated_key(com
 
     assert json.loads(command(*arguments, "--json"))["failed"] == []
     file.write_text('{"partitions": [{"topic": "elected", "partition": 0, "partition": 1}]}')
-    assert '"partition" twice' in command(*arguments, code=2)
+    assert '"partition" twice' in unwrapped(command(*arguments, code=2))
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.boxed_text import unwrapped
 from support.processes.broker_process import BrokerProcess
 
 from millstream.broker.tools.cli.app import run
@@ -194,7 +195,7 @@ def test_refusals_say_what_to_type_instead(
 ) -> None:
     monkeypatch.delenv("MILLSTREAM_SCHEMA_REGISTRY", raising=False)
     assert run(typed.split(" ")) == 2
-    assert instead in " ".join(capfd.readouterr().err.replace("│", " ").split())
+    assert instead in unwrapped(capfd.readouterr().err)
 
 
 def test_registry_of_the_environment_is_enough_for_confluents_clients(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -249,7 +250,7 @@ def test_invalid_reassignment_file_is_refused_with_the_reason(
     file = tmp_path / "f"
     file.write_text(content)
     assert run(["partitions", "apply", str(file)]) == 2
-    assert problem in " ".join(capfd.readouterr().err.replace("│", " ").split())
+    assert problem in unwrapped(capfd.readouterr().err)
 
 
 @pytest.mark.parametrize(
@@ -267,7 +268,7 @@ def test_unsupported_kafka_option_is_rejected_with_an_alternative(
     command_line: str, message: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert run(command_line.split(" ")) == 2
-    assert message in " ".join(capfd.readouterr().err.replace("│", " ").split())
+    assert message in unwrapped(capfd.readouterr().err)
 
 
 def test_kafka_options_work_in_all_commands(

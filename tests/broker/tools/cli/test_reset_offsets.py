@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from support.boxed_text import unwrapped
 from support.processes.broker_process import BrokerProcess
 
 from millstream.broker.client.groups import delete_group, list_groups
@@ -163,7 +164,7 @@ def test_offsets_are_read_as_spreadsheets_save_them(text: str, tmp_path: Path) -
 def test_invalid_line_of_a_file_is_named(command: Command, tmp_path: Path) -> None:
     file = tmp_path / "offsets.csv"
     file.write_text("orders,0,3\norders,0\n")
-    assert "line 2" in command("groups", "reset-offsets", "a", "--from-file", str(file), code=2)
+    assert "line 2" in unwrapped(command("groups", "reset-offsets", "a", "--from-file", str(file), code=2))
 
 
 def test_members_of_a_group_are_shown_with_their_partitions(broker: BrokerProcess, command: Command) -> None:
