@@ -75,7 +75,7 @@ def test_run_ends_early_when_should_stop_returns_true() -> None:
     assert 1 <= len(result.load.seconds) < 60
 
 
-@pytest.mark.slow
+@pytest.mark.own_network
 def test_prometheus_metrics_equal_the_result() -> None:
     with WireServer() as server, PrometheusGauges(0, SilentObserver()) as gauges:
         result: BenchResult = run_benchmark(options_of(server), gauges)
