@@ -155,7 +155,7 @@ class VoterManager:
             # The node has a new disk, without the entries that it acknowledged before.
             await self._replace(node_id, directory_id)
         elif node_id in self._removed:
-            # Without its directory id, a later replacement of its disk would not be noticed.
+            # It stays a learner. Record its directory id, so that a later replacement of its disk is noticed.
             await self._record_directory(node_id, directory_id)
         elif begins_as_voter and node_id in self._configured:
             await self.add(node_id, directory_id, [])

@@ -197,7 +197,7 @@ def _edited(file: Path, old: str, new: str) -> str:
 
 
 def start_move(cluster: ClusterProcess, topic: str, replicas: list[int]) -> None:
-    """What a command does before it is interrupted."""
+    """Start a reassignment without waiting for it, like a command that is interrupted."""
     with connected(cluster.bootstrap, TIMEOUT_S) as client:
         reassign(client, {(topic, 0): replicas})
 

@@ -38,7 +38,7 @@ def worker(tmp_path: Path) -> Iterator[str]:
 
 
 async def repeated(request: Callable[[], Awaitable[T]]) -> T:
-    """Repeats a request after a passing error, as a user of the console does."""
+    """Repeats a request after a temporary error, as a user of the console does."""
     async with asyncio.timeout(DEADLINE_S):
         while True:
             try:

@@ -202,7 +202,7 @@ def is_created(bootstrap: str, topic: str) -> bool:
 
 
 def described(record: Message) -> tuple[Any, ...]:
-    """Records of the oldest format have no time."""
+    """Records of the oldest format have no timestamp."""
     _, time_ms = record.timestamp()
     return record.offset(), record.key(), record.value(), max(time_ms, 0)
 

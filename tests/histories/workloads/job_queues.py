@@ -122,7 +122,7 @@ class JobQueues(Feature):
             if error is not None:
                 raise Stuck("no writes", f"a job was not written: {error}")
             ledger = self._ledgers[message.partition()]
-            # librdkafka reports no offset for a batch that only the success of the next one has acknowledged.
+            # If a batch times out and the next one succeeds, librdkafka reports the first without an offset.
             # Reports keep their order, and this is the only producer of the topic.
             offset = len(ledger.produced) if message.offset() is None else message.offset()
             ledger.produced.add(offset)

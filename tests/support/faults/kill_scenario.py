@@ -18,7 +18,7 @@ from support.waiting import wait_until
 PARTITIONS = 4
 # How long each producer may take to get an acknowledgement after a restart. Only a failing test reaches this.
 PROGRESS_TIMEOUT_S = 60.0
-# The broker is killed after a random number of acknowledgements, up to this one.
+# The broker is killed after a random number of acknowledgements. This is the upper limit.
 ACKNOWLEDGEMENTS_BEFORE_KILL_MAX = 400
 
 # Settings that make segments roll, indexes grow and the journal be trimmed often.

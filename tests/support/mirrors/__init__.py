@@ -123,7 +123,7 @@ class Mirrored:
         deadline = time.monotonic() + DEADLINE_S
         while refusals := self.change(action, topic).refusals:
             assert time.monotonic() < deadline, refusals
-            time.sleep(POLL_S)  # a node may not have answered in time
+            time.sleep(POLL_S)  # the command is refused if a node does not answer in time
         self.wait_for_partitions(topic, "STOPPED")
 
 

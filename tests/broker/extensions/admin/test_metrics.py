@@ -191,7 +191,7 @@ def test_metrics_have_the_findings_of_cluster_health(
         }
 
     def are_shown() -> bool:
-        """More problems appear some seconds after the first one, so two readings can differ."""
+        """Whether `cluster health` shows all problems of the metrics. New ones can appear between the two reads."""
         run(["cluster", "health", "-b", cluster.bootstrap])
         shown, found = capsys.readouterr().out, problems()
         return "Node 3 is not available" in found and all(problem in shown for problem in found)
