@@ -8,6 +8,7 @@ world.run_until(cluster.is_ready, within_s=10)
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import permutations
 
 from millstream.broker.transactions import TransactionState
 from simulation.simulated_broker import SimulatedBroker
@@ -73,6 +74,20 @@ class SimulatedCluster:
     def start(self) -> None:
         for broker in self.brokers.values():
             broker.start()
+
+    @property
+    def links(self) -> list[tuple[str, str]]:
+        """The names of all pairs of nodes, in both directions."""
+        return list(permutations((broker.machine.name for broker in self.brokers.values()), 2))
+
+    def close_controller_ports(self) -> None:
+        """No node reaches the controller of another one, so there is no quorum. Followers and clients still fetch."""
+        for source, target in self.links:
+            self.world.network.close_port(source, target, CONTROLLER_PORT)
+
+    def open_controller_ports(self) -> None:
+        for source, target in self.links:
+            self.world.network.open_port(source, target, CONTROLLER_PORT)
 
     @property
     def running(self) -> list[SimulatedBroker]:

@@ -38,6 +38,10 @@ class Endpoint(asyncio.Transport):
         self.peer: Endpoint | None = None
         # The socket is closed here: the kernel responds to further data with a reset.
         self.is_gone = False
+        # A firewall drops all packets of this connection, and notifies neither side.
+        self.is_forgotten = False
+        self.last_sent_s = network.world.now_s
+        self.held_since_s = 0.0
         self._boot = self.machine.boot
         self._network = network
         self._world = network.world
@@ -193,6 +197,7 @@ class Endpoint(asyncio.Transport):
     def _send(self, data: bytes) -> None:
         assert self.peer is not None
         self._under_way_bytes += len(data)
+        self.last_sent_s = self._world.now_s
         latency_s = self._network.latency_s(self.machine, self.peer.machine)
         self._arrives_s = max(self._arrives_s, self._world.now_s + latency_s)
         self._world.at(self._arrives_s, self._arrive, data)
@@ -200,10 +205,11 @@ class Endpoint(asyncio.Transport):
     def _arrive(self, data: bytes) -> None:
         peer = self.peer
         assert peer is not None
-        if self._boot != self.machine.boot:
-            return  # it was lost in a power loss
+        if self._boot != self.machine.boot or self.is_forgotten:
+            return  # it was lost in a power loss, or at the firewall
         if self._held or not self._network.reaches(self.machine, peer.machine, peer.port):
             if not self._held:
+                self.held_since_s = self._world.now_s
                 self._network.hold(self)
             self._held.append(data)
             return
@@ -212,7 +218,7 @@ class Endpoint(asyncio.Transport):
     def send_held(self) -> None:
         peer, held = self.peer, self._held
         assert peer is not None
-        while held:
+        while held and not self.is_forgotten:
             if not self._network.reaches(self.machine, peer.machine, peer.port):
                 self._network.hold(self)
                 return

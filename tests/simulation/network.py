@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from simulation.endpoint import Endpoint
@@ -27,6 +27,9 @@ LOOPBACK_S = 0.00003
 CONNECT_RETRY_S = (1.0, 2.0, 4.0, 8.0)
 # Waiting data is sent within this time after a link is restored.
 RETRANSMIT_WITHIN_S = 0.5
+# With `backs_off`: the time between two retransmissions doubles within these limits, as on Linux.
+RETRANSMIT_S_MIN = 0.2
+RETRANSMIT_S_MAX = 120.0
 FIRST_EPHEMERAL_PORT = 40_000
 
 
@@ -52,7 +55,9 @@ class SimulatedServer:
 
 
 class Network:
-    """`slowness` multiplies all latencies. `split_probability` is the probability that a write arrives in two parts."""
+    """`slowness` multiplies all latencies. `split_probability` is the probability that a write arrives in two parts.
+
+    With `backs_off`, old connections continue late after a cut: up to as long again as the cut has lasted."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -60,6 +65,7 @@ class Network:
         self.machines: dict[str, SimulatedMachine] = {}
         self.slowness = 1.0
         self.split_probability = 0.02
+        self.backs_off = False
         self._cut: dict[tuple[str, str], None] = {}
         self._closed_ports: dict[tuple[str, str, int], None] = {}
         self._held: dict[Endpoint, None] = {}
@@ -95,10 +101,19 @@ class Network:
         return (source, target) in self._cut
 
     def retransmit(self) -> None:
-        """After a link or a machine is restored, send the waiting data within a short time."""
+        """After a link or a machine is restored, send the waiting data."""
         held, self._held = self._held, {}
         for endpoint in held:
-            self.world.after(self.rng.uniform(0, RETRANSMIT_WITHIN_S), endpoint.send_held)
+            self.world.after(self._next_retransmission_s(endpoint), endpoint.send_held)
+
+    def _next_retransmission_s(self, endpoint: Endpoint) -> float:
+        if not self.backs_off:
+            return self.rng.uniform(0, RETRANSMIT_WITHIN_S)
+        due_s, interval_s = endpoint.held_since_s, RETRANSMIT_S_MIN
+        while due_s <= self.world.now_s:
+            due_s += interval_s
+            interval_s = min(2 * interval_s, RETRANSMIT_S_MAX)
+        return due_s - self.world.now_s
 
     def hold(self, endpoint: Endpoint) -> None:
         self._held[endpoint] = None
@@ -115,13 +130,23 @@ class Network:
 
     def break_connections(self, source: str, target: str) -> None:
         """Reset the connections between two machines on both sides."""
+        for endpoint in self._endpoints_between(source, target):
+            endpoint.reset()
+
+    def forget_connections(self, source: str, target: str, *, idle_s: float = 0.0) -> None:
+        """A firewall forgets the connections between two machines that were silent for `idle_s`. New ones work."""
+        for endpoint in self._endpoints_between(source, target):
+            if self.world.now_s - max(endpoint.last_sent_s, endpoint.peer.last_sent_s) >= idle_s:
+                endpoint.is_forgotten = endpoint.peer.is_forgotten = True
+
+    def _endpoints_between(self, source: str, target: str) -> Iterator[Endpoint]:
         for machine, other in ((source, target), (target, source)):
             process = self.machines[machine].process
             if process is None or process.is_dead:
                 continue
             for endpoint in list(process.endpoints):
                 if endpoint.peer is not None and endpoint.peer.machine.name == other:
-                    endpoint.reset()
+                    yield endpoint
 
     # --- listening ---
 

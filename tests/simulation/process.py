@@ -11,6 +11,7 @@ import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from simulation.blocking import DiskDelays, Threads
 from simulation.process_loop import ProcessLoop
 from simulation.simulated_clock import SimulatedClock
 from simulation.simulated_filesystem import SimulatedFilesystem
@@ -35,6 +36,7 @@ class SimulatedMachine:
         self.clock = clock or SimulatedClock(world)
         self.disk = SimulatedFilesystem(self.rng.getrandbits(64), now_ms=self.clock.now_ms)
         self.disk_slowness = 1.0
+        self.disk_delays = DiskDelays(self)
         self.cpu_slowness = 1.0
         self._capacity_bytes: int | None = None
         self.is_on = True
@@ -56,6 +58,7 @@ class SimulatedMachine:
         assert self.process is None or self.process.is_dead, f"{self.process} still runs"
         self.is_on = True
         self.world.network.retransmit()
+        self.disk.wait = self.disk_delays.wait
         self.start_count += 1
         self.process = Process(self, name or self.name, self.start_count)
         return self.process
@@ -93,6 +96,7 @@ class Process:
         self.start_number = start_number
         self.rng = random.Random(machine.rng.getrandbits(64))
         self.endpoints: dict[Endpoint, None] = {}
+        self.threads = Threads(self)
         self.loop = ProcessLoop(self)  # type: ignore[abstract]
         self.world.closing.append(self.close)
 
@@ -112,6 +116,7 @@ class Process:
 
     def resume(self) -> None:
         self.loop.resume()
+        self.threads.wake_soon()
 
     def end(self) -> None:
         """Stop the process. The machine decides what happens to its sockets."""
@@ -126,7 +131,7 @@ class Process:
 
     def _work(self, act: Callable[[], None]) -> None:
         if not self.is_dead:
-            act()
+            self.threads.run(act)
 
     def fault(self, message: str, error: BaseException | None) -> None:
         """Report an internal error of the process."""
@@ -135,6 +140,7 @@ class Process:
 
     def close(self) -> None:
         self.loop.kill()
+        self.threads.close()
         self.loop.close_coroutines()
         self.endpoints.clear()
 

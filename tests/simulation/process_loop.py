@@ -43,6 +43,8 @@ class ProcessLoop(asyncio.AbstractEventLoop):
         self.scheduled_by_job: list[asyncio.Handle] | None = None
         self.is_stopped = False
         self.is_paused = False
+        # Between two events, this means that a callback is blocked.
+        self.is_in_iteration = False
 
     # --- time and iterations ---
 
@@ -89,9 +91,12 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
     def _run_iteration(self) -> None:
         self._is_scheduled = False
-        if self.is_paused or self.is_stopped:
-            return
+        if not (self.is_paused or self.is_stopped or self.is_in_iteration):
+            self.process.threads.run(self._iterate)
+
+    def _iterate(self) -> None:
         ready = self._ready
+        self.is_in_iteration = True
         events._set_running_loop(self)
         try:
             for _ in range(len(ready)):
@@ -105,6 +110,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
                 if self.is_stopped:
                     return
         finally:
+            self.is_in_iteration = False
             events._set_running_loop(None)
         world = self.world
         self._next_iteration_s = world.now_s + ITERATION_S * self.process.machine.cpu_slowness
@@ -231,13 +237,14 @@ def _unless_done(future: asyncio.Future[Any], settle: Callable[[Any], None], out
 
 
 class Jobs:
-    """Runs blocking jobs in order. Each job takes effect at one moment, and the event loop is notified later."""
+    """Runs blocking jobs in order. A job takes effect at once, unless it blocks. The loop is notified later."""
 
     def __init__(self, loop: ProcessLoop) -> None:
         self._loop = loop
         self._waiting: deque[Callable[[], None]] = deque()
         self._scheduled: list[asyncio.Handle] = []
         self._is_busy = False
+        self._is_in_job = False
 
     def add(self, work: Callable[[], None]) -> None:
         self._waiting.append(work)
@@ -246,33 +253,38 @@ class Jobs:
             self._loop.process.work_later(self._run)
 
     def _run(self) -> None:
-        if self._waiting:
+        if self._waiting and not self._is_in_job:
             self._do(self._waiting.popleft())
         self._loop.process.work_later(self._end)
 
     def _do(self, work: Callable[[], None]) -> None:
         loop = self._loop
         loop.scheduled_by_job = self._scheduled
+        self._is_in_job = True
         try:
             work()
         except BaseException as error:  # noqa: BLE001 - it would end a real thread
             loop.process.fault("a thread ended", error)
         finally:
             loop.scheduled_by_job = None
+            self._is_in_job = False
 
     def _end(self) -> None:
-        scheduled, self._scheduled = self._scheduled, []
-        self._loop.add_scheduled(scheduled)
+        self._notify_loop()
         self._is_busy = bool(self._waiting)
         if self._is_busy:
             self._loop.process.work_later(self._run)
 
     def finish(self) -> None:
         """Run all waiting jobs now, as when joining a thread."""
+        self._loop.process.threads.block_until(lambda: not self._is_in_job)
         while self._waiting:
             self._do(self._waiting.popleft())
-        scheduled, self._scheduled = self._scheduled, []
-        self._loop.add_scheduled(scheduled)
+        self._notify_loop()
+
+    def _notify_loop(self) -> None:
+        self._loop.add_scheduled(self._scheduled)
+        self._scheduled.clear()
 
 
 class SimulatedWorker:

@@ -109,6 +109,8 @@ class SimulatedFilesystem:
         self.crash_at: int | None = None
         self.capacity_bytes: int | None = None
         self.before_operation: Callable[[str, str], None] | None = None
+        # Blocks the caller of an operation while the disk is slow or hangs, see `blocking`.
+        self.wait: Callable[[str, str], None] | None = None
         # Called when the crash at `crash_at` happens, before any other code runs.
         self.on_crash: Callable[[], None] | None = None
         self._faults: list[Fault] = []
@@ -234,6 +236,8 @@ class SimulatedFilesystem:
 
     def step(self, operation: str, path: str) -> None:
         """Count an operation, and crash or fail if the test requested it."""
+        if self.wait is not None:
+            self.wait(operation, path)
         self._require_running()
         if operation not in ("read", "open"):
             self.operations += 1
