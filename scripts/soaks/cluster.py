@@ -10,6 +10,7 @@
     scripts/soak cluster --tiered                                move old segments to an object store
     scripts/soak cluster --mirrors                               copy a topic from another cluster, and take it over
     scripts/soak cluster --operator                              lose, restore and exchange files of stopped nodes
+    scripts/soak cluster --availability                          require writes while one node stays sick
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -21,6 +22,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from simulation.availability_scenario import run_availability_seed
 from simulation.consumer_groups import GROUP_SETTINGS, start_group_members
 from simulation.mirrored_topics import start_mirror_clients
 from simulation.operator_scenario import run_operator_seed
@@ -45,10 +47,13 @@ def run_seed(
     tiered: bool,
     mirrors: bool,
     operator: bool,
+    availability: bool,
     verbose: bool,
 ) -> int:
     if operator:
         return run_operator_seed(seed, verbose=verbose).faults
+    if availability:
+        return run_availability_seed(seed, verbose=verbose).faults
     if users:
         run = partial(run_cluster_seed, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
@@ -67,7 +72,6 @@ def run_seed(
 
 
 if __name__ == "__main__":
-    switches = dict.fromkeys(
-        ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "verbose"), False
-    )
+    kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
+    switches = dict.fromkeys((*kinds, "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

@@ -77,7 +77,7 @@ def records_are_acknowledged_before_they_are_durable(patch: pytest.MonkeyPatch) 
     def append(
         self: Committer, kind: int, parts: Sequence[Buffer], on_durable: Callable[[], None], *, record_count: int = 1
     ) -> None:
-        self._waiting.append((self._journal.enqueue(kind, parts), lambda: None))
+        self._waiting.append((self.journal.enqueue(kind, parts), lambda: None))
         self._loop.call_soon(on_durable)
 
     patch.setattr(Committer, "append", append)

@@ -10,6 +10,7 @@ import random
 from collections.abc import Callable
 
 from simulation.cluster import CLIENT_PORT, SimulatedCluster
+from simulation.silent_faults import SILENT_FAULTS
 from simulation.simulated_broker import SimulatedBroker
 
 # How long faults last in seconds: some end before a broker notices them, some last longer than a session.
@@ -18,6 +19,8 @@ RESTART_S = (0.05, 0.3, 1.0, 3.0)
 # After healing, an operator checks the brokers in this interval. A broker that can recover by itself has done so.
 OPERATOR_INTERVAL_S = 3.0
 ROLL_INTERVAL_S = 0.1
+# A firewall forgets all connections, or those that were idle for this long.
+FORGOTTEN_AFTER_S = (0.0, 0.0, 1.0)
 CLOCK_JUMPS_MS = (-3_600_000, -1500, 1500, 3_600_000)
 
 
@@ -32,25 +35,41 @@ class Faults:
         self.kinds = KINDS if kinds is None else kinds
         self.events: list[str] = []
         self.is_healed = False
+        # Brokers that are not started again before `end_all`.
+        self.kept_down: set[SimulatedBroker] = set()
         for broker in cluster.brokers.values():
             broker.on_exit = self._on_exit
 
     def start_random_fault(self) -> None:
-        kind = self.rng.choice(self.kinds)
-        getattr(self, f"_{kind}")()
+        self.start_fault(self.rng.choice(self.kinds))
+
+    def start_fault(self, kind: str) -> None:
+        if kind in SILENT_FAULTS:
+            victim = self.rng.choice(list(self.cluster.brokers.values()))
+            lasts_s = self._later(SILENT_FAULTS[kind](self.cluster, victim, self.rng))
+            self.record(f"{kind} of {victim} for {lasts_s:.1f} s; {self.network}")
+        else:
+            getattr(self, f"_{kind}")()
 
     def record(self, what: str) -> None:
         self.events.append(f"{self.world.now_s:8.3f} s  {what}")
 
     def heal(self) -> None:
-        """End all faults and start all brokers."""
+        """End all faults for the rest of the run."""
         self.record("healed")
         self.is_healed = True
+        self.end_all()
+        self.world.after(OPERATOR_INTERVAL_S, self._operate)
+
+    def end_all(self) -> None:
+        """End the current faults and start all brokers."""
+        self.kept_down.clear()
         self.network.slowness = 1.0
         self.network.restore_all()
         for broker in self.cluster.brokers.values():
             machine = broker.machine
             machine.disk_slowness = 1.0
+            machine.disk_delays.release()
             machine.cpu_slowness = 1.0
             machine.capacity_bytes = None
             machine.disk.forget_faults()
@@ -58,7 +77,6 @@ class Faults:
                 broker.resume()
             if not broker.is_running:
                 broker.start()
-        self.world.after(OPERATOR_INTERVAL_S, self._operate)
 
     def _operate(self) -> None:
         """Restart the brokers whose logs ask for it, as an operator would do."""
@@ -76,7 +94,7 @@ class Faults:
         self.world.after(self.rng.choice(RESTART_S) * self.rng.uniform(0.5, 1.5), self._start, broker)
 
     def _start(self, broker: SimulatedBroker) -> None:
-        if not broker.is_running:
+        if not broker.is_running and broker not in self.kept_down:
             self.record(f"{broker} starts")
             broker.start()
 
@@ -198,6 +216,16 @@ class Faults:
         target = self.rng.choice([name for name in self.network.machines if name != source])
         self.network.break_connections(source, target)
         self.record(f"connections of {source} and {target} are reset")
+
+    def _forget_connections(self) -> None:
+        idle_s = self.rng.choice(FORGOTTEN_AFTER_S)
+        for link in self.cluster.links:
+            self.network.forget_connections(*link, idle_s=idle_s)
+        self.record(f"a firewall forgets the connections between nodes that were idle for {idle_s:.0f} s")
+
+    def _controller_away(self) -> None:
+        self.cluster.close_controller_ports()
+        self.record(f"no controller can be reached for {self._later(self.cluster.open_controller_ports):.1f} s")
 
     def _slow_network(self) -> None:
         self.network.slowness = self.rng.choice((5.0, 30.0, 150.0))

@@ -72,6 +72,11 @@ class Network:
         self._servers: dict[tuple[str, int], SimulatedServer] = {}
         self._last_port = FIRST_EPHEMERAL_PORT
 
+    def __str__(self) -> str:
+        blocked = [f"{source} -> {target}" for source, target in self._cut]
+        blocked += [f"{source} -> {target}:{port}" for source, target, port in self._closed_ports]
+        return f"blocked: {', '.join(blocked) or 'nothing'}"
+
     # --- links ---
 
     def cut(self, source: str, target: str, *, one_way: bool = False) -> None:

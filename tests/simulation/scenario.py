@@ -98,6 +98,7 @@ class Scenario:
     ) -> None:
         self.seed = seed
         self._start_clients = start_clients
+        self.soak_switch = SOAK_SWITCHES.get(start_clients.__name__, "")
         self.world = World(seed)
         self.rng = random.Random(self.world.rng.getrandbits(64))
         self.settings = {**self._settings(), **(settings or {})}
@@ -177,10 +178,9 @@ class Scenario:
         states = "\n  ".join(broker.state() for broker in self.cluster.brokers.values())
         events = "\n  ".join(self.faults.events)
         internal = "\n  ".join(self.world.faults)
-        switch = SOAK_SWITCHES.get(self._start_clients.__name__, "")
         return (
             f"{error}\n\nseed {self.seed}, at {self.world.now_s:.3f} s of simulated time; repeat with: "
-            f"scripts/soak cluster --first-seed {self.seed} --seeds 1{switch} --verbose\n"
+            f"scripts/soak cluster --first-seed {self.seed} --seeds 1{self.soak_switch} --verbose\n"
             f"settings: {settings}\nevents:\n  {events}\nbrokers:\n  {states}\nclients: {self.history.summary()}\n"
             f"internal errors:\n  {internal}"
         )
