@@ -81,8 +81,8 @@ class BrokerLifecycle:
     `on_joined` runs once, during the publication of the first metadata image that shows this run of the broker
     unfenced.
 
-    `on_isolated(True)` is called when no controller has answered for one session timeout. By then the controller has
-    fenced this broker, or this broker receives nothing from the controller. `on_isolated(False)` is called when a
+    `on_isolated(True)` is called when no controller has answered for one session timeout. By then the controller may
+    have fenced this broker, or there is no controller at all. `on_isolated(False)` is called when a
     controller answers again and this broker is not fenced. Before that call, `barrier` is awaited: it returns when this
     broker has applied all committed metadata changes.
 
@@ -264,7 +264,7 @@ class BrokerLifecycle:
         next_check_s = timeout_s / TIMEOUT_CHECKS_PER_SESSION if has_timed_out else max(left_s, TIMEOUT_CHECK_S_MIN)
         self._timeout_check = loop.call_later(next_check_s, self._check_controller_timeout)
         if has_timed_out and not self._is_isolated and self.other_active_brokers:
-            logger.warning("no controller has answered for %.1f s: other brokers take over the leadership", timeout_s)
+            logger.warning("no controller has answered for %.1f s: leading only where followers still fetch", timeout_s)
             self._is_isolated = True
             self._on_isolated(True)
 

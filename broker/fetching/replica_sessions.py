@@ -14,6 +14,7 @@ not be delayed by other partitions that are catching up.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
@@ -173,13 +174,34 @@ class ReplicaSession:
         self._in_sync_first = False
         self._waiting: ReplicaFetchWait | None = None
         self._answered_s = loop.time()
+        # A time after which the follower sent its last request: that of the response before it. The time of arrival
+        # proves nothing, because a request may wait in the network or in the socket for long.
+        self._requested_after_s = -math.inf
+
+    @property
+    def silent_s(self) -> float:
+        """For how long this session has waited for the follower's next request."""
+        return 0.0 if self._waiting is not None else self._loop.time() - self._answered_s
 
     @property
     def is_in_use(self) -> bool:
         """Whether a fetch of this session is waiting for records, or was answered a moment ago."""
-        return self._waiting is not None or self._loop.time() - self._answered_s <= REQUESTS_APART_S_MAX
+        return self.silent_s <= REQUESTS_APART_S_MAX
+
+    def has_unsent_records(self, key: TopicIdPartition) -> bool:
+        """Whether the follower has requested records of this partition that no response has carried yet."""
+        target = self._targets.get(key)
+        return target is not None and target.has_unsent_records
+
+    def follows(self, key: TopicIdPartition, leader_epoch: int, since_s: float) -> bool:
+        """Whether the follower took this node for the partition's leader in this epoch at a time after `since_s`."""
+        target = self._targets.get(key)
+        is_current = target is not None and target.request.current_leader_epoch == leader_epoch
+        return is_current and self._requested_after_s >= since_s
 
     def fetch(self, request: FetchRequest, find: FindPartition) -> FetchResponse | Deferred:
+        if self.epoch != INITIAL_EPOCH:
+            self._requested_after_s = self._answered_s
         if self._waiting is not None:
             self._waiting.end()
         self.epoch = 1 if self.epoch == EPOCH_MAX else self.epoch + 1
@@ -389,6 +411,11 @@ class ReplicaSessions:
 
     def __len__(self) -> int:
         return len(self._by_fetcher)
+
+    def followers_of(self, key: TopicIdPartition, leader_epoch: int, within_s: float) -> set[int]:
+        """The brokers that have fetched this partition in this leader epoch during the last `within_s` seconds."""
+        since_s = self._loop.time() - within_s
+        return {each.follower.node_id for each in self._by_fetcher.values() if each.follows(key, leader_epoch, since_s)}
 
     def open(self, request: FetchRequest, follower: Follower, client_id: str) -> ReplicaSession:
         """Return the session of this request, or create it.

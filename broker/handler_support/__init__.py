@@ -102,5 +102,5 @@ class Services:
     def view_of(self, listener_name: str) -> ListenerView:
         """The cluster as clients of this listener see it."""
         return ListenerView(
-            self.metadata.image, listener_name, unavailable=self.node_id if self.state.is_isolated else None
+            self.metadata.image, listener_name, node_id=self.node_id, has_given_up=self.partitions.has_given_up
         )

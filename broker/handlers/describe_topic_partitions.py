@@ -92,12 +92,14 @@ def _topic(view: ListenerView, topic: TopicImage, start: int, limit: int) -> Des
         name=topic.name,
         topic_id=topic.topic_id,
         is_internal=topic.internal,
-        partitions=[_partition(view, p) for p in islice(topic.partitions, start, start + limit)],
+        partitions=[_partition(view, topic, p) for p in islice(topic.partitions, start, start + limit)],
     )
 
 
-def _partition(view: ListenerView, partition: PartitionImage) -> DescribeTopicPartitionsResponsePartition:
-    seen = view.partition(partition)
+def _partition(
+    view: ListenerView, topic: TopicImage, partition: PartitionImage
+) -> DescribeTopicPartitionsResponsePartition:
+    seen = view.partition(topic.topic_id, partition)
     return DescribeTopicPartitionsResponsePartition(
         error_code=seen.error,
         partition_index=partition.partition,

@@ -31,7 +31,7 @@ from millstream.broker.handler_support.access import (
 from millstream.broker.handler_support.all_topics import EncodedTopics, is_large
 from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.metadata import MetadataImage, PartitionImage, TopicImage, is_internal, topic_name_problem
-from millstream.broker.metadata.listener_view import ListenerView
+from millstream.broker.metadata.listener_view import ListenerView, PartitionView
 from millstream.broker.request import EncodedResponse, RequestContext
 from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, Resource
 from millstream.protocol import sliced_response_encoder
@@ -111,7 +111,7 @@ async def _answer_all(services: Services, context: RequestContext, request: Meta
     def key() -> Hashable:
         return (
             services.metadata.image.metadata_offset,
-            services.state.is_isolated,
+            services.partitions.leadership_changes,
             services.controller.leader_id,
             tuple(services.departures.endpoints(session.listener_name)),
             session.listener_name,
@@ -226,7 +226,12 @@ def _answer(
     # Brokers that were fenced recently stay in the list for a while. A request without topics gets only live brokers,
     # because it comes from a tool that will connect to each of them.
     departed = {} if request.topics == [] else services.departures.endpoints(context.session.listener_name)
-    for node_id, (host, port) in {**view.endpoints, **departed}.items():
+    listed = {**view.endpoints, **departed}
+    # A node always lists itself, also while it is fenced. librdkafka can hang if a broker comes and goes in its list.
+    own = image.brokers.get(services.node_id)
+    if own is not None and context.session.listener_name in own.endpoints:
+        listed[own.node_id] = own.endpoints[context.session.listener_name]
+    for node_id, (host, port) in listed.items():
         rack = image.brokers[node_id].rack
         response.brokers.append(MetadataResponseBroker(node_id=node_id, host=host, port=port, rack=rack))
     if request.include_cluster_authorized_operations:
@@ -284,7 +289,7 @@ def _topic(view: ListenerView, version: int, topic: TopicImage, operations: int)
     partitions: list[MetadataResponsePartition] = []
     for first in range(0, len(topic.partitions), PARTITIONS_PER_STEP):
         some = topic.partitions[first : first + PARTITIONS_PER_STEP]
-        partitions += [_partition(view, version, partition) for partition in some]
+        partitions += [_partition(view.partition(topic.topic_id, partition), version, partition) for partition in some]
         yield
     return MetadataResponseTopic(
         name=topic.name,
@@ -295,8 +300,7 @@ def _topic(view: ListenerView, version: int, topic: TopicImage, operations: int)
     )
 
 
-def _partition(view: ListenerView, version: int, partition: PartitionImage) -> MetadataResponsePartition:
-    seen = view.partition(partition)
+def _partition(seen: PartitionView, version: int, partition: PartitionImage) -> MetadataResponsePartition:
     error = seen.error
     replicas, isr = list(partition.replicas), list(partition.isr)
     if version == 0 and seen.offline_replicas:

@@ -35,6 +35,8 @@ class NodeState:
     waits_for_setup: str = ""
     # This broker has not reached a controller for a whole session timeout. Other brokers may lead its partitions now.
     is_isolated: bool = False
+    # While it is isolated: its followers still fetch, so it serves all its partitions.
+    has_leases: bool = False
     # The storage error that blocks writes until the node is restarted. Empty if there is none.
     storage_failure: str = ""
 
@@ -46,7 +48,7 @@ class NodeState:
             return self.waits_for_setup
         if not self.serves_clients:
             return "the node is starting or stopping"
-        return "the node cannot reach a controller" if self.is_isolated else ""
+        return "the node cannot reach a controller" if self.is_isolated and not self.has_leases else ""
 
 
 class NodeHealth:
@@ -155,7 +157,7 @@ class NodeHealth:
             yield Finding(
                 Kind.ISOLATED,
                 Severity.CRITICAL,
-                f"Node {self._node_id} cannot reach a controller, so it serves no partitions",
+                f"Node {self._node_id} cannot reach a controller, so it leads only where its followers still fetch",
                 "Check its network, and that a majority of the controllers runs.",
                 self._node_id,
             )

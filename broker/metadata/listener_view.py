@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeVar
 
-from millstream.broker.metadata.image import MetadataImage, PartitionImage
+from millstream.broker.metadata.image import NO_LEADER, MetadataImage, PartitionImage
 from millstream.protocol.errors import ErrorCode
 
 # Errors that a client resolves by sending the request to the current leader.
@@ -28,16 +28,19 @@ class PartitionView:
 class ListenerView:
     """The metadata image as seen through one listener. Created for each request."""
 
-    __slots__ = ("_endpoints", "_image", "_unavailable")
+    __slots__ = ("_endpoints", "_has_given_up", "_image", "_node_id")
 
-    def __init__(self, image: MetadataImage, listener_name: str, *, unavailable: int | None = None) -> None:
-        """`unavailable`: a broker to treat as fenced, although it is not fenced in the image."""
+    def __init__(
+        self, image: MetadataImage, listener_name: str, *, node_id: int, has_given_up: Callable[[bytes, int], bool]
+    ) -> None:
+        """`has_given_up(topic id, partition)`: whether this node, `node_id`, has stopped leading against its image."""
         self._image = image
-        self._unavailable = unavailable
+        self._node_id = node_id
+        self._has_given_up = has_given_up
         self._endpoints = {
-            node_id: broker.endpoints[listener_name]
-            for node_id, broker in image.brokers.items()
-            if not broker.fenced and node_id != unavailable and listener_name in broker.endpoints
+            broker.node_id: broker.endpoints[listener_name]
+            for broker in image.brokers.values()
+            if not broker.fenced and listener_name in broker.endpoints
         }
 
     @property
@@ -45,13 +48,24 @@ class ListenerView:
         """(host, port) of all brokers that the clients can reach."""
         return self._endpoints
 
-    def partition(self, partition: PartitionImage) -> PartitionView:
-        endpoints = self._endpoints
+    def leader(self, topic_id: bytes, partition: PartitionImage) -> int:
+        """The broker to which clients send their requests for a partition, or NO_LEADER.
+
+        If this node has stopped leading and has not learned of a successor, that is the replica that the controller
+        elects next. It leads by now, or knows more. With NO_LEADER, a client that is only connected to this node would
+        ask it again for ever."""
+        if partition.leader != self._node_id or not self._has_given_up(topic_id, partition.partition):
+            return partition.leader
+        others = (each for each in partition.replicas if each != self._node_id and each in partition.isr)
+        return next(others, NO_LEADER)
+
+    def partition(self, topic_id: bytes, partition: PartitionImage) -> PartitionView:
+        endpoints, leader_id = self._endpoints, self.leader(topic_id, partition)
         offline = [node_id for node_id in partition.replicas if node_id not in endpoints]
-        if partition.leader in endpoints:
-            return PartitionView(ErrorCode.NONE, partition.leader, offline)
-        leader = self._image.brokers.get(partition.leader)
-        if leader is None or leader.fenced or partition.leader == self._unavailable:
+        if leader_id in endpoints:
+            return PartitionView(ErrorCode.NONE, leader_id, offline)
+        leader = self._image.brokers.get(leader_id)
+        if leader is None or leader.fenced:
             return PartitionView(ErrorCode.LEADER_NOT_AVAILABLE, -1, offline)
         return PartitionView(ErrorCode.LISTENER_NOT_FOUND, -1, offline)
 

@@ -53,6 +53,7 @@ from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import share_descriptors
 from millstream.broker.platform.disk_reserve import DiskReserve
 from millstream.broker.platform.platform import Platform
+from millstream.broker.replication import LeaderLeases
 from millstream.wal import StorageError
 
 logger = logging.getLogger(__name__)
@@ -176,6 +177,7 @@ class Node:
         await self._partition_services.stop()
         self._optional.close()
         await self._metadata_services.stop()
+        self._leases.close()
         for listener in self._listeners.for_metadata:
             await listener.stop()
         self._security.close()
@@ -360,6 +362,14 @@ class Node:
             state=self._state,
         )
         self._handover = self._services.handover
+        self._leases = LeaderLeases(
+            self._partitions,
+            followers_of=self._services.replica_sessions.followers_of,
+            voters=lambda: self._metadata_services.quorum.configuration.voters,
+            on_checked=self._leases_checked,
+            config=config,
+            loop=self._core.loop,
+        )
         self._connect_services()
 
     def _connect_services(self) -> None:
@@ -410,14 +420,15 @@ class Node:
         return self._optional.schema_registry_url
 
     def _set_isolated(self, is_isolated: bool) -> None:
-        """Give up all leadership while this broker cannot reach the controller, and resume it afterwards.
-
-        The controller may have elected other leaders meanwhile, so an isolated broker must not act as one."""
+        """While no controller answers, it may elect other leaders. So this broker then leads only with leases."""
         self._state.is_isolated = is_isolated
         if is_isolated:
-            self._partitions.resign_all()
+            self._leases.begin()
         else:
-            self._partitions.resume_roles()
+            self._leases.end()
+
+    def _leases_checked(self, is_confirmed: bool) -> None:
+        self._state.has_leases = is_confirmed
 
     # --- changes at run time -----------------------------------------------------------------------------------
 
@@ -455,7 +466,8 @@ class Node:
     def _fail(self, reason: str) -> None:
         self.failure = reason
         # The controller may fence this node before the process ends. Until then it must not serve its old partitions.
-        self._set_isolated(True)
+        self._state.serves_clients = False
+        self._partitions.resign_all()
         self.stop_requested.set()
 
     def describe(self) -> str:

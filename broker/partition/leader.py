@@ -55,14 +55,14 @@ class Promise:
     A request takes the leader's current `Promise` when it appends, and checks it after the group commit. If it is
     `intact`, the records are durable and, if this is the only in-sync replica, committed. Otherwise something happened
     in between, and `after` is the promise that replaced it. Either there is an `error`, or the in-sync set changed and
-    the request must wait for the high watermark.
+    the request must wait for the high watermark. The promises of a leader that `is_provisional` are never intact.
     """
 
     __slots__ = ("_error", "after", "intact", "role")
 
     def __init__(self, role: LeaderRole | None) -> None:
         self.role = role
-        self.intact = True
+        self.intact = role is None or not role.is_provisional
         self.after: Promise | None = None
         self._error = ErrorCode.NONE
 
@@ -102,6 +102,8 @@ class LeaderRole:
         self.durable_end_offset = durable_end_offset
         self.committed = OffsetWaiters(high_watermark)
         self.followers: dict[int, FollowerProgress] = {}
+        # Whether the controller may have replaced this leader. Then acks=1 waits for the high watermark, too.
+        self.is_provisional = False
         self.promise = Promise(self)
         self.proposal: Proposal | None = None
         self.replicas: tuple[int, ...] = ()
@@ -171,6 +173,11 @@ class LeaderRole:
         )
         if self.under_min_isr:
             self.committed.fail(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+
+    def set_provisional(self, is_provisional: bool) -> None:
+        if is_provisional != self.is_provisional:
+            self.is_provisional = is_provisional
+            self._end_promise(ErrorCode.NONE)
 
     def _end_promise(self, error: ErrorCode) -> None:
         former, self.promise = self.promise, Promise(self)

@@ -67,6 +67,8 @@ class Partition:
         # The leader epoch in which this node last gave up leadership, and the in-sync set proposal that the controller
         # had not answered by then. `lead` resumes the proposal if the epoch is still the same.
         self._unanswered_proposal: tuple[int, Proposal | None] = (-1, None)
+        # The partition epoch at that time. The controller's answers to proposals can be ahead of the metadata image.
+        self.resigned_partition_epoch = -1
         # The high watermark while this node does not lead. `LeaderRole.committed` has it otherwise.
         self._high_watermark = log.log_start_offset if high_watermark is None else high_watermark
         self._high_watermark = min(max(self._high_watermark, log.log_start_offset), log.log_end_offset)
@@ -98,8 +100,10 @@ class Partition:
         role = self.leading or self.following
         return role.leader_epoch if role is not None else NO_LEADER_EPOCH
 
-    def lead(self, assigned: PartitionImage) -> None:
-        """Become the leader. If this node already leads, apply the newer metadata."""
+    def lead(self, assigned: PartitionImage, *, is_provisional: bool = False) -> None:
+        """Become the leader. If this node already leads, apply the newer metadata.
+
+        `is_provisional`: no controller answers, so the metadata may be outdated."""
         now_ms = self._host.clock.monotonic_ms()
         role = self.leading
         if role is not None:
@@ -118,6 +122,7 @@ class Partition:
             former_epoch, proposal = self._unanswered_proposal
             if former_epoch == role.leader_epoch and role.resume(proposal):
                 self._host.isr_change_proposed(self)
+        role.set_provisional(is_provisional and bool(role.followers))
         self.update_high_watermark()
 
     def follow(self, leader_id: int, leader_epoch: int, unclean_leader_epoch: int = ANY_EPOCH) -> None:
@@ -139,6 +144,7 @@ class Partition:
         if leader is not None:
             self._high_watermark = leader.committed.progress
             self._unanswered_proposal = (leader.leader_epoch, leader.proposal)
+            self.resigned_partition_epoch = leader.partition_epoch
             leader.fail_waiters(error)
             self._deletions.fail(error, f"this node does not lead {self} any more")
         self.readers.role_ended()
@@ -190,7 +196,9 @@ class Partition:
 
         Returns the base offset, or NOT_PLAIN without side effects if the caller must use `append`. Hot path."""
         role = self.leading
-        if role is None or self._refuses_clients or self._failure or (role.under_min_isr and acks == ACKS_ALL):
+        if role is None or self._refuses_clients or self._failure:
+            return NOT_PLAIN
+        if role.under_min_isr and (acks == ACKS_ALL or role.is_provisional):
             return NOT_PLAIN
         base_offset = self.log.appender.append_plain(data, start, end, role.leader_epoch, now_ms)
         if not self._write_scheduled and base_offset >= 0:
@@ -242,7 +250,8 @@ class Partition:
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, self._failure)
         if role.under_min_isr:
             replicas, machines = len(role.isr), self._host.machine_count(role.isr)
-            check_acks_under_min_isr(required_acks, str(self), in_sync_replicas=replicas, in_sync_machines=machines)
+            acks = ACKS_ALL if role.is_provisional else required_acks
+            check_acks_under_min_isr(acks, str(self), in_sync_replicas=replicas, in_sync_machines=machines)
         return role
 
     def append_as_follower(self, records: bytes | memoryview) -> None:

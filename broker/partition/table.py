@@ -48,6 +48,8 @@ OnLeadership = Callable[[Partition, int | None], None]
 # Called when a partition's role, leader or leader epoch changed, when it was removed, and when it began or
 # ceased to be mirrored.
 OnRole = Callable[[Partition], None]
+# Whether this node may lead a partition of the topic with this id, although no controller answers.
+HasLease = Callable[[bytes, PartitionImage], bool]
 
 
 class PartitionTable:
@@ -99,9 +101,13 @@ class PartitionTable:
         # Set by `write_large_once`. While it is None, large appends go to the journal too.
         self._changing_files: Callable[[], AbstractContextManager[bool]] | None = None
         self._on_isr_change: Callable[[Partition], None] = _keep_proposal
-        # Whether this node has given up all leadership, for example because it cannot reach the controller. It then
-        # leads nothing, whatever its image says.
+        # Whether this node has given up all leadership, for example because it has failed. It then leads nothing,
+        # whatever its image says.
         self._has_resigned_all = False
+        # Set while no controller answers, see `replication/leases.py`.
+        self._has_lease: HasLease | None = None
+        # Grows whenever this node starts or stops leading a partition.
+        self.leadership_changes = 0
         self._is_shutting_down = False
 
     # --- finding -----------------------------------------------------------------------------------------------
@@ -254,8 +260,7 @@ class PartitionTable:
     def resign_all(self) -> None:
         """Give up the leadership of every partition, whatever this node's image says.
 
-        Called if this node is stopping, has failed, or cannot reach the controller, which may have elected other
-        leaders."""
+        Called if this node is stopping or has failed."""
         self._has_resigned_all = True
         self._assign_roles()
 
@@ -278,15 +283,48 @@ class PartitionTable:
             await asyncio.wait(waits)
 
     def resume_roles(self) -> None:
-        """Take the roles that the image assigns, because this node reaches the controller again."""
+        """Take the roles that the image assigns, after `resign_all`."""
         self._has_resigned_all = False
         self._assign_roles()
 
+    def require_leases(self, has_lease: HasLease | None) -> None:
+        """Lead only the partitions for which `has_lease` is true. None ends this."""
+        self._has_lease = has_lease
+        self._assign_roles()
+
+    def check_leases(self) -> int:
+        """Resign where a lease has ended, and lead where one has begun. Returns how many partitions have none."""
+        count = 0
+        for partition, assigned in self._assignments():
+            if assigned.leader == self.node_id:
+                if partition.is_leader != self._may_lead(partition, assigned):
+                    self._assign_role(partition, assigned)
+                count += not partition.is_leader
+        return count
+
+    def has_given_up(self, topic_id: bytes, index: int) -> bool:
+        """Whether this node refuses to lead a partition whose leader it is according to the image."""
+        if self._has_lease is None:
+            return self._has_resigned_all
+        partition = self.find_by_id(topic_id, index)
+        return partition is None or not partition.is_leader
+
+    def _may_lead(self, partition: Partition, assigned: PartitionImage) -> bool:
+        if self._has_resigned_all or self._has_lease is None:
+            return not self._has_resigned_all
+        # An older in-sync set may lack a replica that the controller can elect.
+        is_outdated = assigned.partition_epoch < partition.resigned_partition_epoch
+        return not is_outdated and self._has_lease(partition.topic_id, assigned)
+
     def _assign_roles(self) -> None:
+        for partition, assigned in self._assignments():
+            self._assign_role(partition, assigned)
+
+    def _assignments(self) -> Iterator[tuple[Partition, PartitionImage]]:
         for partition in list(self):
             topic = self._image.topics_by_id.get(partition.topic_id)
             if topic is not None:
-                self._assign_role(partition, topic.partitions[partition.index])
+                yield partition, topic.partitions[partition.index]
 
     def _apply(self, topic: TopicImage, assigned: PartitionImage) -> None:
         partition = self.find_by_id(topic.topic_id, assigned.partition)
@@ -341,8 +379,8 @@ class PartitionTable:
             return
         former_epoch, was_leader = partition.leader_epoch, partition.is_leader
         leads = assigned.leader == self.node_id
-        if leads and not self._has_resigned_all:
-            partition.lead(assigned)
+        if leads and self._may_lead(partition, assigned):
+            partition.lead(assigned, is_provisional=self._has_lease is not None)
         elif leads or assigned.leader == NO_LEADER or (self._is_shutting_down and was_leader):
             partition.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         else:
@@ -417,6 +455,7 @@ class PartitionTable:
         self._logs.delete(partition.log, self.clock.now_ms())
 
     def _announce(self, partition: Partition, leader_epoch: int | None) -> None:
+        self.leadership_changes += 1
         for callback in self._on_leadership:
             callback(partition, leader_epoch)
 

@@ -43,6 +43,11 @@ class FetchSessionHandler:
         """Whether the leader has answered the first request."""
         return self.session_id != NO_SESSION
 
+    @property
+    def has_forgotten(self) -> bool:
+        """Whether the leader still takes a partition for followed that was removed from this session."""
+        return bool(self._forgotten)
+
     def forget(self, key: TopicIdPartition) -> None:
         if key in self._fetched:
             self._fetched.discard(key)

@@ -173,7 +173,9 @@ class Fetcher:
             self._storing.discard(followed)
             self._send_soon()
         if forget:
+            # Tell the leader at once. If it cannot reach a controller, this ends its lease (leases.py).
             self._session.forget(key)
+            self._send_soon()
 
     async def stop(self) -> None:
         self._is_stopped = True
@@ -239,10 +241,13 @@ class Fetcher:
     def _send_next(self) -> None:
         """Send the next request, unless one is waiting at the leader and there is nothing to add to it."""
         self._is_send_scheduled = False
-        if self._is_stopped or self._storing or (not self._followed and self._unanswered_since_s is None):
+        if self._is_stopped or self._storing:
             return
         self._hold_back()
-        if self._requests and (not self._to_fetch or self._requests >= REQUESTS_MAX or not self._session.is_open):
+        has_news = self._to_fetch or self._session.has_forgotten
+        if not has_news and not self._followed and self._unanswered_since_s is None:
+            return
+        if self._requests and (not has_news or self._requests >= REQUESTS_MAX or not self._session.is_open):
             return
         limits = self._limits()
         self._sent += 1
@@ -251,7 +256,7 @@ class Fetcher:
         request = self._session.request([followed.partition for followed in self._to_fetch], limits.bounds)
         self._to_fetch = {}
         self._requests += 1
-        if self._unanswered_since_s is None:
+        if self._unanswered_since_s is None and self._followed:
             self._unanswered_since_s = self._loop.time()
         exchange = self._loop.create_task(self._exchange(request, self._sent, self._session, limits))
         self._requests_in_flight[exchange] = None
@@ -295,7 +300,7 @@ class Fetcher:
         if session is not self._session:
             return
         self._requests -= 1
-        self._unanswered_since_s = self._loop.time() if self._requests else None
+        self._unanswered_since_s = self._loop.time() if self._requests and self._followed else None
         if response.error_code:
             self._log_problem(f"leader {self.leader_id} refuses the fetch: {ErrorCode(response.error_code).name}")
             self._loop.call_later(BACKOFF_S_MIN, self._begin_session)

@@ -5,6 +5,7 @@
 | 0, 1 | the group commit of everything that it appended |
 | all, no followers | the same |
 | all, with followers | the high watermark of each partition |
+| 1, while no controller answers | the group commit, and then the high watermark (`replication/leases.py`) |
 
 A group commit covers all partitions, so the request waits for it once. A partition may fail or change its in-sync set
 during that wait. So each append takes a `Promise`, an object that records such an event, and the request checks it
@@ -168,8 +169,8 @@ class PendingProduce:
         error = promise.error
         if error is not ErrorCode.NONE:
             self.refuse(place, KafkaError(error))
-        elif self.acks == ACKS_ALL and promise.role is not None:
-            # The in-sync set has changed since the append, so other replicas may need the records, too.
+        elif promise.role is not None and (self.acks == ACKS_ALL or (self.acks and promise.role.is_provisional)):
+            # Other replicas may need the records, too: the in-sync set has changed, or one of them may lead by now.
             self.outstanding += 1
             deadline_ms = self.services.clock.monotonic_ms() + self.timeout_ms
             promise.role.when_log_end_committed(partial(self.replicated, place), deadline_ms)

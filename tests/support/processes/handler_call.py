@@ -6,9 +6,15 @@ from collections.abc import Callable, Coroutine, Generator
 from types import GeneratorType
 from typing import Any, TypeVar, overload
 
+from simulation import SimulatedFilesystem
+
 from millstream.broker.cluster import Departures, Handover
+from millstream.broker.durability import PageCache
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.handler_support import Services
+from millstream.broker.log import LogManager
 from millstream.broker.network import ClientQuotas
+from millstream.broker.partition import PartitionTable
 from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
 from millstream.broker.request import RequestContext, Session
 from millstream.protocol import Message, decode, encode, response_encoder
@@ -30,7 +36,14 @@ def services_of(node: MetadataNode) -> Services:
         slices=node.slices,
         metadata=node.publisher,
         controller=node.controller,
-        partitions=absent,
+        partitions=PartitionTable(
+            LogManager(SimulatedFilesystem(seed=1), "data/logs"),
+            node_id=NODE_ID,
+            durability=PageCache(loop=node.loop),
+            clock=SystemClock(),
+            end_of_iteration=EndOfIteration(node.loop),
+            log_config_of=absent,
+        ),
         large_batches=absent,
         logs=absent,
         groups=absent,

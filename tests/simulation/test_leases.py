@@ -1,0 +1,134 @@
+"""What a leader serves while no controller answers it."""
+
+from __future__ import annotations
+
+from itertools import permutations
+
+import pytest
+
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
+from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from millstream.protocol.records import Record, build_batch
+from simulation.clients import Connection
+from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT
+from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
+from simulation.test_transaction_scenarios import address_of, commit, create_topic, run, start_cluster
+
+SESSION_S = 2
+
+
+async def call(cluster, broker, request):
+    connection = await Connection.open(address_of(cluster, broker), "client", 0)
+    response = await connection.call(request, version=9, within_s=20)
+    connection.close()
+    return response
+
+
+def produce(cluster, broker, *, acks=-1, topic=TOPIC, value=b"value", timeout_ms=15_000):
+    records = build_batch([Record(0, 0, b"key", value, [])])
+    data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=records)])
+    response = run(cluster, call(cluster, broker, ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[data])))
+    return ErrorCode(response.responses[0].partition_responses[0].error_code)
+
+
+def lose_controller(cluster):
+    for source, target in permutations(cluster.brokers.values(), 2):
+        cluster.world.network.close_port(source.machine.name, target.machine.name, CONTROLLER_PORT)
+    cluster.world.run_for(3 * SESSION_S)
+    assert not any(broker.quorum.is_leader for broker in cluster.running)
+
+
+def others(cluster, broker):
+    return [each for each in cluster.brokers.values() if each is not broker]
+
+
+@pytest.fixture
+def cluster():
+    cluster = cluster_with_topic()
+    yield cluster
+    cluster.world.close()
+
+
+def test_leader_serves_without_a_controller_while_its_followers_fetch(cluster):
+    leader = leader_of(cluster)
+    role = leader.table.find(TOPIC, 0).leading
+
+    lose_controller(cluster)
+
+    assert produce(cluster, leader) is produce(cluster, leader, acks=1) is ErrorCode.NONE
+    assert [len(broker.records(TOPIC, 0)) for broker in cluster.running] == [2, 2, 2]
+    assert not leader.node._state.why_not_serving()
+    assert leader.table.find(TOPIC, 0).leading is role, "it resigned in between"
+
+
+def test_transaction_commits_without_a_controller():
+    cluster, coordinator = start_cluster()
+    create_topic(cluster, TOPIC, [each.node_id for each in others(cluster, coordinator)])
+    run(cluster, commit(address_of(cluster, coordinator), "before", TOPIC))
+
+    lose_controller(cluster)
+    run(cluster, commit(address_of(cluster, coordinator), "during", TOPIC))
+
+    cluster.world.poll_until(lambda: not cluster.has_open_transactions(), within_s=1, what="the markers are written")
+    cluster.world.close()
+
+
+def test_leader_that_is_cut_off_keeps_only_partitions_with_one_replica(cluster):
+    leader = others(cluster, controller_of(cluster))[0]
+    successor, third = others(cluster, leader)
+    create_topic(cluster, "three", [leader.node_id, successor.node_id, third.node_id])
+    create_topic(cluster, "one", [leader.node_id])
+
+    for other in (successor, third):
+        cluster.world.network.cut(leader.machine.name, other.machine.name)
+    cluster.world.run_for(SESSION_S + 0.01)
+
+    assert produce(cluster, leader, acks=1, topic="three") is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    assert produce(cluster, leader, topic="one") is ErrorCode.NONE
+    assert leader.node._state.why_not_serving()
+    topics = [MetadataRequestTopic(name=name) for name in ("three", "one")]
+    metadata = run(cluster, call(cluster, leader, MetadataRequest(topics=topics)))
+    assert leader.node_id in [broker.node_id for broker in metadata.brokers]
+    assert [topic.partitions[0].leader_id for topic in metadata.topics] == [successor.node_id, leader.node_id]
+    cluster.world.run_for(1)
+    cluster.world.network.restore_all()
+    cluster.world.poll_until(cluster.is_quiet, within_s=15, what="the broker is back")
+    assert len(leader.records("one", 0)) == 1
+
+
+def test_replaced_leader_stops_when_only_its_followers_can_tell_it(cluster):
+    leader = others(cluster, controller_of(cluster))[0]
+    successor, third = others(cluster, leader)
+    create_topic(cluster, "three", [leader.node_id, successor.node_id, third.node_id])
+
+    for other in (successor, third):
+        for source, target in permutations((leader, other)):
+            cluster.world.network.close_port(source.machine.name, target.machine.name, CONTROLLER_PORT)
+    cluster.world.run_until(lambda: successor.leads("three", 0), within_s=5)
+
+    assert produce(cluster, leader, acks=1, topic="three", timeout_ms=400) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_acks_1_needs_every_in_sync_follower_without_a_controller(cluster):
+    leader = leader_of(cluster)
+    lose_controller(cluster)
+
+    others(cluster, leader)[0].pause()
+
+    assert produce(cluster, leader, acks=1, timeout_ms=3000) is ErrorCode.REQUEST_TIMED_OUT
+    assert leader.leads(TOPIC, 0), "no leader can be elected without it or its other follower"
+
+
+def test_leader_serves_again_when_its_followers_return_before_a_controller(cluster):
+    leader, network = leader_of(cluster), cluster.world.network
+    lose_controller(cluster)
+    for follower in others(cluster, leader):
+        network.close_port(follower.machine.name, leader.machine.name, CLIENT_PORT)
+    cluster.world.run_until(lambda: not leader.leads(TOPIC, 0), within_s=SESSION_S + 0.01)
+
+    for follower in others(cluster, leader):
+        network.open_port(follower.machine.name, leader.machine.name, CLIENT_PORT)
+
+    cluster.world.run_until(lambda: leader.leads(TOPIC, 0), within_s=5)
+    assert produce(cluster, leader) is ErrorCode.NONE
