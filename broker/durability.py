@@ -20,7 +20,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.platform.core_sharing import FollowingThread, run_on_any_core
 from millstream.broker.platform.platform import Worker, WorkerThread
-from millstream.wal import Buffer, Filesystem, Journal, StorageError
+from millstream.wal import Buffer, Filesystem, Journal, StorageError, is_journal_file, remove_own_files
 
 logger = logging.getLogger(__name__)
 
@@ -437,12 +437,14 @@ def replace_journal(journal: Journal, filesystem: Filesystem, data_directory: st
     """
     journal.close()
     current, former = f"{data_directory}/journal", f"{data_directory}/journal.former"
-    if filesystem.exists(former):
-        filesystem.remove_directory(former)
+    while remove_own_files(filesystem, former, is_journal_file):
+        former += ".former"
     # Rename it first: a partly deleted journal would be reported as damaged.
     filesystem.rename(current, former)
     filesystem.sync_directory(data_directory)
-    filesystem.remove_directory(former)
+    if remove_own_files(filesystem, former, is_journal_file):
+        filesystem.sync_directory(former)
+        filesystem.rename(former, current)  # the other files in it keep their path
     return Journal.open(filesystem, current, journal.limits)
 
 

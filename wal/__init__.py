@@ -50,7 +50,7 @@ Known limitations:
 """
 
 from millstream.wal.atomic_file import read_atomic, read_checked, write_atomically, write_checked
-from millstream.wal.directory import SPARE_SUFFIX, make_directory_durably
+from millstream.wal.directory import is_journal_file, is_journal_leftover, make_directory_durably, remove_own_files
 from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump, read_committed
 from millstream.wal.entry_format import Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
@@ -60,7 +60,6 @@ from millstream.wal.limits import PROFILES, JournalLimits
 
 __all__ = [
     "PROFILES",
-    "SPARE_SUFFIX",
     "Buffer",
     "CorruptionError",
     "DumpProblem",
@@ -77,10 +76,13 @@ __all__ = [
     "SyncFailed",
     "committed_kinds",
     "dump",
+    "is_journal_file",
+    "is_journal_leftover",
     "make_directory_durably",
     "read_atomic",
     "read_checked",
     "read_committed",
+    "remove_own_files",
     "storage_error",
     "sync_data",
     "sync_error",

@@ -3,7 +3,9 @@
     00000000000000000001.wal      a segment, named after the sequence of its first entry
     00000000000000000001.spare    a trimmed segment kept for reuse; deleted when the journal opens
     zeros.spare                   a spare segment filled with zeros, possibly incomplete; deleted when the journal opens
-    *.tmp                         an incomplete new file; deleted when the journal opens
+    00000000000000000001.wal.tmp  an incomplete new file; deleted when the journal opens
+
+Other files in the directory are left alone.
 
 Invariant: a `.wal` file always has a valid, durable header with the sequence from its name, because the header is
 synced before the rename. Segments are removed oldest first, with a directory sync after each. After a crash, the
@@ -12,7 +14,9 @@ remaining segments are therefore always contiguous.
 
 from __future__ import annotations
 
+import re
 from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 
 from millstream.wal.errors import storage_error
@@ -23,6 +27,7 @@ SEGMENT_SUFFIX = ".wal"
 SPARE_SUFFIX = ".spare"
 TEMPORARY_SUFFIX = ".tmp"
 PREPARED_NAME = "zeros.spare"
+_LEFTOVER = re.compile(r"[0-9]{20}\.(spare|wal\.tmp)|zeros\.spare")
 
 
 def segment_first_sequence(name: str) -> int | None:
@@ -31,6 +36,30 @@ def segment_first_sequence(name: str) -> int | None:
     if stem == name or len(stem) != 20 or not stem.isascii() or not stem.isdigit():
         return None
     return int(stem)
+
+
+def is_journal_leftover(name: str) -> bool:
+    """Whether this is a spare or incomplete segment, which a closed journal does not need."""
+    return _LEFTOVER.fullmatch(name) is not None
+
+
+def is_journal_file(name: str) -> bool:
+    return segment_first_sequence(name) is not None or is_journal_leftover(name)
+
+
+def remove_own_files(filesystem: Filesystem, directory: str, is_own: Callable[[str], bool]) -> list[str]:
+    """Remove the files whose names `is_own` accepts, and then the directory if it is empty. May raise OSError.
+
+    Returns the names that are left."""
+    names = filesystem.list(directory) if filesystem.exists(directory) else []
+    left = [name for name in names if not is_own(name)]
+    for name in filter(is_own, names):
+        with suppress(FileNotFoundError):
+            filesystem.remove(f"{directory}/{name}")
+    if not left:
+        with suppress(FileNotFoundError):
+            filesystem.remove_directory(directory)
+    return left
 
 
 def parent_of(path: str) -> str:
@@ -82,7 +111,7 @@ class JournalDirectory:
         try:
             make_directory_durably(self.filesystem, self.path)
             for name in self.filesystem.list(self.path):
-                if name.endswith((TEMPORARY_SUFFIX, SPARE_SUFFIX)):
+                if is_journal_leftover(name):
                     self.filesystem.remove(f"{self.path}/{name}")
             self.filesystem.sync_directory(self.path)
             return self.segments()

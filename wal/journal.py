@@ -297,6 +297,17 @@ class Journal:
         self._failure = f"{failure} (no entry is acknowledged until the journal is reopened)"
         self._queue.clear()
 
+    def require_in_place(self) -> None:
+        """Raise StorageError if the active segment has lost its name, which commits do not notice. Any thread."""
+        active = self._active
+        written_bytes = active.position
+        try:
+            if self._directory.filesystem.size(active.path) < written_bytes:
+                raise StorageError(f"{active.path} was truncated or replaced while it was in use")
+        except OSError as error:
+            if active is self._active:  # otherwise it may have been trimmed meanwhile
+                raise storage_error(error, "find the journal's open file", active.path) from error
+
     def replay(self) -> Iterator[Entry]:
         """Yield every entry that is durable at the time of the call, in order. Reads one frame at a time.
 

@@ -10,7 +10,7 @@ import os
 import secrets
 from collections.abc import Mapping, Sequence
 
-from millstream.broker.log import parse_directory_name
+from millstream.broker.log import find_partitions
 from millstream.broker.metadata import (
     MetadataRecord,
     UserScramCredentialRecord,
@@ -20,7 +20,7 @@ from millstream.broker.metadata import (
 )
 from millstream.broker.platform.data_directory import create_private
 from millstream.broker.security import ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, credential_of, salt_password
-from millstream.wal import Filesystem, read_atomic, write_atomically
+from millstream.wal import Filesystem, OsFilesystem, read_atomic, write_atomically
 
 FILE_NAME = "first-users"
 CLUSTER_ID_FILE = "first-cluster-id"
@@ -75,4 +75,6 @@ def was_used(directory: str) -> bool:
 
     Partitions count because a directory that has lost its metadata must not be prepared as a new one."""
     names = os.listdir(directory) if os.path.isdir(directory) else []
-    return any(name in ("metadata", "meta.properties") or parse_directory_name(name) is not None for name in names)
+    return (
+        "metadata" in names or "meta.properties" in names or bool(names and find_partitions(OsFilesystem(), directory))
+    )

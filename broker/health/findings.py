@@ -47,6 +47,8 @@ class Kind(StrEnum):
     DISK_FULL = "disk_full"
     DISK_NEARLY_FULL = "disk_nearly_full"
     DISK_HANGS = "disk_hangs"
+    FILES_REMOVED = "files_removed"
+    JOURNAL_NOT_TRIMMED = "journal_not_trimmed"
     REPLICAS_OFFLINE = "replicas_offline"
     REPLICAS_DAMAGED = "replicas_damaged"
     REPLICAS_STALLED = "replicas_stalled"

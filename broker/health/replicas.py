@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.partition import Partition
@@ -50,6 +50,19 @@ def stalled_findings(node_id: int, stalled: Mapping[int, Mapping[Partition, str]
             "Look at the logs of both nodes, and at the network between them.",
             node_id,
             reasons,
+        )
+
+
+def removed_findings(node_id: int, partitions: Sequence[Partition]) -> Iterator[Finding]:
+    """The finding about replicas whose files another program has removed or replaced."""
+    if partitions:
+        yield _finding(
+            Kind.FILES_REMOVED,
+            Severity.CRITICAL,
+            f"Files of node {node_id} were removed or replaced while it used them",
+            "Put them back if possible, and restart the node. Keep clean-up jobs away from its data directory.",
+            node_id,
+            dict.fromkeys(partitions, "accepts no records"),
         )
 
 

@@ -12,6 +12,7 @@ from millstream.broker.log.checkpoint_files import (
     CREATION_IDS,
     MAY_LACK_RECORDS,
     RECOVERY_POINTS,
+    find_partitions,
     read_by_topic_id,
     read_checkpoint,
     write_by_topic_id,
@@ -25,16 +26,21 @@ from millstream.broker.log.disk import Disk
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted, encode_aborted
 from millstream.broker.log.leader_epochs import LeaderEpochs
+from millstream.broker.log.log_checkpoint import check_in_place
 from millstream.broker.log.log_cleaner import LogCleaner
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_manager import LogManager
-from millstream.broker.log.partition_directory import (
-    DELETE_SUFFIX,
+from millstream.broker.log.own_files import (
     METADATA_FILE,
-    decode_metadata,
+    classify_names,
+    is_deleted_partition,
+    is_node_file,
+    is_partition_file,
+    name_foreign,
     parse_directory_name,
-    remove_paths,
+    partition_files,
 )
+from millstream.broker.log.partition_directory import decode_metadata, remove_paths
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import replay_batches
@@ -55,7 +61,6 @@ __all__ = [
     "CHECKPOINT_VERSION",
     "CREATION_IDS",
     "CREATION_ID_END",
-    "DELETE_SUFFIX",
     "MAY_LACK_RECORDS",
     "METADATA_FILE",
     "NEVER_STORED",
@@ -94,20 +99,28 @@ __all__ = [
     "TopicIdPartition",
     "Truncation",
     "Validated",
+    "check_in_place",
     "check_segment",
+    "classify_names",
     "closed_segments",
     "decode_aborted",
     "decode_metadata",
     "dump_file",
     "dump_journal_entry",
     "encode_aborted",
+    "find_partitions",
     "is_damaged_at",
+    "is_deleted_partition",
     "is_log_file",
+    "is_node_file",
+    "is_partition_file",
     "journal_entries",
     "limits_of",
     "looks_compacted",
+    "name_foreign",
     "offsets_text",
     "parse_directory_name",
+    "partition_files",
     "read_by_topic_id",
     "read_checkpoint",
     "remove_paths",

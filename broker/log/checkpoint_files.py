@@ -17,11 +17,12 @@ from collections.abc import Container, Iterable, Mapping
 
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.log_checkpoint import LogCheckpoint
+from millstream.broker.log.own_files import classify_names
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery_point import RecoverableLog
 from millstream.protocol import TopicIdPartition, TopicPartition
-from millstream.wal import CorruptionError, StorageError
+from millstream.wal import CorruptionError, Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
 
@@ -97,6 +98,20 @@ def decode_checkpoint(data: bytes, path: str) -> dict[TopicPartition, int]:
     if version != FORMAT_VERSION or count != len(offsets):
         raise CorruptionError(f"{path} says version {version}, {count} lines; it has {len(offsets)}")
     return offsets
+
+
+def find_partitions(filesystem: Filesystem, data_directory: str) -> dict[str, TopicPartition]:
+    """Returns the partitions in a data directory, by the names of their directories. Raises OSError.
+
+    A directory that cannot be read counts unless the checkpoint files show that it is unknown."""
+    found = classify_names(filesystem, data_directory, filesystem.list(data_directory))
+    if not found.unreadable:
+        return found.partitions
+    try:
+        known = read_checkpoint(Disk(filesystem, 1), f"{data_directory}/{RECOVERY_POINTS}")
+    except StorageError:
+        return found.partitions | found.unreadable
+    return found.partitions | {name: key for name, key in found.unreadable.items() if key in known}
 
 
 class ClosedSizes:

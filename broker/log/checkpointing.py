@@ -12,7 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.checkpoint_files import CheckpointFiles
 from millstream.broker.log.disk import Disk
-from millstream.broker.log.log_checkpoint import LogCheckpoint, prepare_checkpoint
+from millstream.broker.log.log_checkpoint import LogCheckpoint, check_in_place, prepare_checkpoint
 from millstream.broker.log.partition_directory import DelayedDeletions, PartitionDirectories
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.wal import StorageError, SyncFailed
@@ -163,6 +163,7 @@ class Checkpoints:
             for log in logs:
                 if not log.failure:
                     yield from prepare_checkpoint(log)
+                    check_in_place(log)
                 if not log.failure:
                     work.append(LogCheckpoint(log))
                     self.dirty.pop(log, None)

@@ -23,6 +23,7 @@ from contextlib import contextmanager
 
 from millstream.broker.log.disk import Disk, parent_of
 from millstream.broker.log.indexes import AbortedTransaction, encode_aborted
+from millstream.broker.log.own_files import partition_files
 from millstream.broker.log.segment import (
     INDEX_SUFFIX,
     LOG_SUFFIX,
@@ -96,7 +97,7 @@ def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[s
             if name.endswith(LOG_SUFFIX + CLEANED_SUFFIX):
                 begin_swap(disk, directory, int(name[:20]))
         _end_swapping_all(disk, directory)
-        names = disk.list(directory)
+        names = partition_files(disk, directory)
     pending = [name for name in names if name.endswith((CLEANED_SUFFIX, SWAP_SUFFIX))]
     if not pending:
         return names
@@ -114,7 +115,7 @@ def finish_or_undo_swaps(disk: Disk, directory: str, names: list[str]) -> list[s
         if not undo:
             finish_swap(disk, directory, int(stem))
     disk.sync_directory(directory)
-    return disk.list(directory)
+    return partition_files(disk, directory)
 
 
 def begin_swap(disk: Disk, directory: str, base_offset: int) -> None:
@@ -149,7 +150,7 @@ def finish_swap(disk: Disk, directory: str, base_offset: int) -> None:
         end_offset = base_offset
         for _, header in scan_headers(disk, swap_log, 0, disk.size(swap_log)):
             end_offset = header.next_offset
-        for name in disk.list(directory):
+        for name in partition_files(disk, directory):
             if name.endswith(SEGMENT_SUFFIXES) and base_offset < int(name[:20]) < end_offset:
                 disk.remove(f"{directory}/{name}")
         disk.rename(swap_log, stem + LOG_SUFFIX)

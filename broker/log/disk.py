@@ -270,15 +270,6 @@ class Disk:
         except OSError as error:
             raise storage_error(error, "remove", path) from error
 
-    def remove_directory(self, path: str) -> None:
-        self.forget_directory(path)
-        try:
-            self.filesystem.remove_directory(path)
-        except FileNotFoundError:
-            return
-        except OSError as error:
-            raise storage_error(error, "remove", path) from error
-
     def rename(self, source: str, target: str) -> None:
         self.forget(source)
         self.forget(target)

@@ -15,7 +15,8 @@ from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, TRANSACTION_
 from millstream.broker.log.journal_entries import KINDS, decode
 from millstream.broker.log.leader_epochs import FILE_NAME as LEADER_EPOCHS_FILE
 from millstream.broker.log.leader_epochs import LeaderEpochs
-from millstream.broker.log.partition_directory import METADATA_FILE, decode_metadata
+from millstream.broker.log.own_files import METADATA_FILE
+from millstream.broker.log.partition_directory import decode_metadata
 from millstream.broker.log.producer_snapshot_format import read_snapshot
 from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
 from millstream.protocol.errors import KafkaError

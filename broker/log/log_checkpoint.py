@@ -3,6 +3,7 @@
 | step | runs on | does |
 |---|---|---|
 | `prepare_checkpoint` | event loop | encodes producer state in advance, in small steps |
+| `check_in_place` | event loop | fails the log if its files are gone, so that the journal keeps its entries |
 | `LogCheckpoint(log)` | event loop | writes what is in memory and notes what must be synced; the log is then clean |
 | `write_new_files` to `sync_names` | worker thread | makes these changes durable |
 | `finish` | worker thread | raises the recovery point |
@@ -13,16 +14,20 @@ If a step fails, `return_changes` leaves the changes to the next checkpoint.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.log_segments import ChangedFiles
+from millstream.broker.log.own_files import METADATA_FILE
 from millstream.broker.log.partition_directory import DelayedDeletions
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_snapshots import LargeSnapshot
 from millstream.broker.log.segment import DELETED_SUFFIX
 from millstream.wal import StorageError, SyncFailed
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
@@ -117,6 +122,35 @@ def prepare_checkpoint(log: PartitionLog) -> Iterator[None]:
 
     Works in small steps. Records may be appended between them."""
     return log.producer_snapshots.shrink()
+
+
+def check_in_place(log: PartitionLog) -> None:
+    """Fail the log if a start would not find the files to which it writes, although they may still be open."""
+    if not log.failure and (problem := _misplaced_file(log)):
+        log.has_lost_files = True
+        log.fail(f"{problem}; {log} accepts no records: put its files back if possible, and restart this node")
+        logger.error("%s", log.failure)
+
+
+def _misplaced_file(log: PartitionLog) -> str:
+    """Says which file was removed or replaced. Empty if none was."""
+    sizes_min = {f"{log.directory}/{METADATA_FILE}": 0}
+    has_unsynced = log.recovery_point < log.written_end_offset
+    try:
+        for segment in log.segments[log.segments.index_of(log.recovery_point) :]:
+            # Synced bytes that a file has lost are a damage, which a repair replaces.
+            sizes_min[segment.log_path] = segment.size_bytes if has_unsynced and not segment.damage else 0
+    except StorageError as error:
+        return str(error)
+    for path, size_bytes in sizes_min.items():
+        try:
+            if log.disk.filesystem.size(path) < size_bytes:
+                return f"{path} was truncated or replaced while it was in use"
+        except (FileNotFoundError, NotADirectoryError):
+            return f"{path} was removed while it was in use"
+        except OSError:
+            continue  # this may be temporary, and also fails the syncs of a checkpoint
+    return ""
 
 
 def _take_changes(log: PartitionLog) -> LogChanges:

@@ -27,16 +27,18 @@ from millstream.broker.log.idle_producers import PRODUCERS_MAX, ProducerLimit
 from millstream.broker.log.journal_entries import TRUNCATE, encode_truncate
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.opening import LogOpening
-from millstream.broker.log.partition_directory import (
-    DELETE_SUFFIX,
+from millstream.broker.log.own_files import (
     METADATA_FILE,
-    STRAY_SUFFIX,
+    classify_names,
+    name_unused,
+    remove_partition,
+)
+from millstream.broker.log.partition_directory import (
     UNKNOWN_CREATION,
     LogIdentity,
     PartitionDirectories,
     directory_name,
     encode_metadata,
-    parse_directory_name,
 )
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery import create_log, has_records
@@ -108,6 +110,8 @@ class LogManager:
         # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
         self.unassigned: list[str] = []
+        # The offline partitions for which `get_or_create` was called.
+        self._assigned_offline: set[TopicPartition] = set()
 
     # --- start -----------------------------------------------------------------------------------------------------
 
@@ -134,21 +138,11 @@ class LogManager:
         # The checkpoint files decide which segments are removed below. They must not revert to older contents after a
         # crash, and a previous process may have stopped before it synced them.
         disk.sync_directory(self.data_directory)
-        strays = [name for name in names if name.endswith(STRAY_SUFFIX)]
-        if strays:
-            logger.warning(
-                "%d directories in %s were set aside, for example %s. Rename them to put them back, or remove them to "
-                "free disk space",
-                len(strays),
-                self.data_directory,
-                strays[0],
-            )
-        partitions: list[TopicPartition] = []
-        for name in names:
-            if name.endswith(DELETE_SUFFIX):
-                self._directories.deletions.add(self._path(name), due_ms=now_ms)
-            elif (partition := parse_directory_name(name)) is not None:
-                partitions.append(partition)
+        found = classify_names(disk.filesystem, self.data_directory, names)
+        name_unused(self.data_directory, found)
+        for name in found.deleted:
+            self._directories.deletions.add(self._path(name), due_ms=now_ms)
+        partitions = [*found.partitions.values(), *found.unreadable.values()]
         self.has_partitions = bool(partitions)
         for partition in self._opening.in_order(partitions):
             self._opening.load(*partition, clean)
@@ -333,6 +327,7 @@ class LogManager:
         if reason is not None:
             former_id = self._opening.topic_id_of_offline(topic, partition)
             if self.keeps_unassigned or former_id in (None, topic_id):
+                self._assigned_offline.add((topic, partition))
                 raise StorageError(reason)
             self._set_aside_offline(topic, partition, former_id)
         return self._create(topic, topic_id, partition, config or self._config_of(topic), creation_id)
@@ -344,9 +339,11 @@ class LogManager:
         former = self._by_name.get((topic, partition))
         if former is None:
             self._directories.refuse_other_case(topic, partition)
-        if former is None and self.disk.exists(directory) and not has_records(self.disk, directory):
-            self.disk.remove_directory(directory)  # left by a creation that failed
-        if self.keeps_unassigned and self.disk.exists(directory):
+        is_taken = self.disk.exists(directory)
+        if former is None and is_taken and not has_records(self.disk, directory):
+            remove_partition(self.disk, directory)  # left by a creation that failed
+            is_taken = False
+        if self.keeps_unassigned and is_taken:
             raise StorageError(
                 f"{directory} has records of another topic with this name, which the metadata does not have: move the "
                 "directory to another place, and restart this node"
@@ -354,7 +351,7 @@ class LogManager:
         if former is not None:
             # The former log belongs to a topic of the same name that was deleted while this node was down.
             self._set_aside(former)
-        elif self.disk.exists(directory):
+        elif is_taken:
             # The directory was put there while this node runs, or left by a deletion that failed.
             self._directories.set_aside(topic, partition, topic_id)
         identity = LogIdentity(directory, topic, topic_id, partition, creation_id or self.new_creation_id())
@@ -391,7 +388,9 @@ class LogManager:
         """Close the logs of replicas that are not `assigned` to this node, and rename their directories.
 
         Their topic was deleted, or the replica was moved, while this node was down. As in Kafka, the files are kept: if
-        the metadata log lost its end, they may be the only copy. An operator can rename them back."""
+        the metadata log lost its end, they may be the only copy. An operator can rename them back.
+
+        Call `get_or_create` for all assigned replicas first."""
         strays = [log for key, log in self.logs.items() if key not in assigned]
         if self.keeps_unassigned:
             offline = [key for key in self.offline if (self._opening.topic_id_of_offline(*key), key[1]) not in assigned]
@@ -405,6 +404,8 @@ class LogManager:
             topic_id = self._opening.topic_id_of_offline(topic, partition)
             if topic_id is not None and (topic_id, partition) not in assigned:
                 self.set_aside_offline(topic, topic_id, partition)
+            elif topic_id is None and (topic, partition) not in self._assigned_offline:
+                self._opening.ignore((topic, partition))
 
     def set_aside_offline(self, topic: str, topic_id: bytes, partition: int) -> None:
         """Rename the directory of a deleted or moved replica if it is offline, so that the journal can be trimmed.
@@ -477,11 +478,14 @@ class LogManager:
         could be ahead of the journal, and a replay could mix the log's records with those that they have replaced."""
         checkpoint = yield from self._checkpoints.begin(logs)
         self.files.checkpoint_began()
-        # Let the journal be trimmed only if no log still needs its entries. A failed log does, because it is not
-        # synced. An offline log does, because it has not applied them.
-        if not self.offline and not any(log.failure for log in self._checkpoints.dirty):
+        if not self.need_journal:
             checkpoint.sequence = sequence
         return checkpoint
+
+    @property
+    def need_journal(self) -> bool:
+        """Whether the journal must not be trimmed: an offline log has not applied it, or a failed one is not synced."""
+        return bool(self.offline) or any(log.failure for log in self._checkpoints.dirty)
 
     def checkpoint(self, sequence: int) -> int:
         """Begin and run a checkpoint, blocking. Returns the sequence below which the journal may be trimmed."""

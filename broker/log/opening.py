@@ -14,8 +14,8 @@ from millstream.broker.log.checkpoint_files import CheckpointFiles, ClosedSizes
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.journal_entries import APPEND, KINDS, REMOVED, RESTARTED, SYNCED, decode
 from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.own_files import METADATA_FILE, remove_partition
 from millstream.broker.log.partition_directory import (
-    METADATA_FILE,
     UNKNOWN_CREATION,
     LogIdentity,
     decode_creation_id,
@@ -92,6 +92,8 @@ class LogOpening:
         self._opens_later = opens_later
         self._replays: dict[TopicIdPartition, LogReplay] = {}
         self._directories: dict[TopicIdPartition, str] = {}
+        # The directories that the checkpoint files name, by topic id and creation id.
+        self._checkpointed: dict[tuple[bytes, int], str] = {}
         self._reserved_bytes = 0
 
     # --- opening -----------------------------------------------------------------------------------------------
@@ -113,11 +115,9 @@ class LogOpening:
                 self.opened(key)
                 return
             id_partition = (identity.topic_id, partition)
-            if self._directories.setdefault(id_partition, directory) != directory:
+            if (original := self._original_of(identity)) != directory:
                 logger.warning(
-                    "%s is a copy of %s, so it is not used: move it out of this directory",
-                    directory,
-                    self._directories[id_partition],
+                    "%s is a copy of %s, so it is not used: move it out of this directory", directory, original
                 )
                 return
             described_creation = self._files.creation_ids.get(id_partition, UNKNOWN_CREATION)
@@ -167,6 +167,15 @@ class LogOpening:
             described=described_creation if is_returned else UNKNOWN_CREATION,
             first_sequence=synced.sequence,
         )
+
+    def _original_of(self, identity: LogIdentity) -> str:
+        """Returns the directory of which this one is a copy under another name, or else this directory."""
+        creation = (identity.topic_id, identity.creation_id)
+        if (identity.topic, identity.partition) in self._files.recovery_points:
+            self._checkpointed[creation] = identity.directory
+        elif identity.creation_id != UNKNOWN_CREATION and creation in self._checkpointed:
+            return self._checkpointed[creation]
+        return self._directories.setdefault((identity.topic_id, identity.partition), identity.directory)
 
     @property
     def lacks_records(self) -> bool:
@@ -231,7 +240,7 @@ class LogOpening:
         except CorruptionError as error:
             if has_records(self._disk, directory):
                 raise CorruptionError(f"{error}; {GIVE_UP}") from error
-            self._disk.remove_directory(directory)
+            remove_partition(self._disk, directory)
             return None
 
     def topic_id_of_offline(self, topic: str, partition: int) -> bytes | None:
@@ -445,6 +454,12 @@ class LogOpening:
                 free_bytes -= unapplied_bytes
                 chosen.append(key)
         return chosen
+
+    def ignore(self, key: TopicPartition) -> None:
+        """Forget an offline directory that has no topic id, and whose name no replica of this node has."""
+        if not self.is_under_way:
+            logger.warning("%s is not a partition of this node, and is left alone", directory_name(*key))
+            self.opened(key)
 
     def opened(self, key: TopicPartition) -> None:
         self.offline.pop(key, None)

@@ -20,11 +20,11 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass
 
 from millstream.broker.log.disk import Disk, LogDisk, parent_of
+from millstream.broker.log.own_files import remove_partition
 from millstream.wal import CorruptionError, Filesystem, StorageError
 
 logger = logging.getLogger(__name__)
 
-METADATA_FILE = "partition.metadata"
 DELETE_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 NAME_BYTES_MAX = 255
@@ -46,14 +46,6 @@ class LogIdentity:
 
 def directory_name(topic: str, partition: int) -> str:
     return f"{topic}-{partition}"
-
-
-def parse_directory_name(name: str) -> tuple[str, int] | None:
-    """Returns (topic, partition), or None if the name is not that of a partition."""
-    topic, dash, number = name.rpartition("-")
-    if not topic or not dash or not number.isdigit() or str(int(number)) != number:
-        return None
-    return topic, int(number)
 
 
 def renamed(topic: str, partition: int, topic_id: bytes, suffix: str) -> str:
@@ -182,7 +174,7 @@ def remove_paths(filesystem: Filesystem, paths: list[str]) -> int:
     for path in paths:
         try:
             if path.endswith(DELETE_SUFFIX):
-                disk.remove_directory(path)
+                remove_partition(disk, path)
             else:
                 disk.remove(path)
             removed += 1
@@ -265,18 +257,10 @@ class PartitionDirectories:
 
     def delete(self, topic: str, partition: int, topic_id: bytes, due_ms: int) -> None:
         """Rename the directory now, and remove it at `due_ms`."""
-        target = f"{self._data_directory}/{renamed(topic, partition, topic_id, DELETE_SUFFIX)}"
-        self._rename(topic, partition, target)
-        self.deletions.add(target, due_ms=due_ms)
+        self.deletions.add(self._rename(topic, partition, topic_id, DELETE_SUFFIX), due_ms=due_ms)
 
     def set_aside(self, topic: str, partition: int, topic_id: bytes) -> None:
-        """Rename the directory to a name that no other one has, so that nothing that was set aside before is
-        replaced."""
-        suffix, number = STRAY_SUFFIX, 1
-        while self._disk.exists(target := f"{self._data_directory}/{renamed(topic, partition, topic_id, suffix)}"):
-            number += 1
-            suffix = f"-{number}{STRAY_SUFFIX}"
-        self._rename(topic, partition, target)
+        target = self._rename(topic, partition, topic_id, STRAY_SUFFIX)
         logger.warning(
             "%s is no longer assigned to this node, or its topic was created again; its files are kept in %s: remove "
             "them to free disk space",
@@ -284,7 +268,12 @@ class PartitionDirectories:
             target,
         )
 
-    def _rename(self, topic: str, partition: int, target: str) -> None:
-        self._disk.remove_directory(target)
+    def _rename(self, topic: str, partition: int, topic_id: bytes, suffix: str) -> str:
+        """Rename the directory to a name that nothing else has. Returns the new path."""
+        ending, number = suffix, 1
+        while self._disk.exists(target := f"{self._data_directory}/{renamed(topic, partition, topic_id, ending)}"):
+            number += 1
+            ending = f"-{number}{suffix}"
         self._disk.rename(self.path(topic, partition), target)
         self.has_changed = True
+        return target

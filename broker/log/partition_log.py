@@ -70,6 +70,7 @@ class PartitionLog:
         "creation_id",
         "directory",
         "disk",
+        "has_lost_files",
         "is_dirty",
         "log_start_offset",
         "new_files",
@@ -118,6 +119,8 @@ class PartitionLog:
         # Number of compactions since the log was opened.
         self.compaction_count = 0
         self.is_dirty = False
+        # Whether the log has failed because another program removed or replaced its files.
+        self.has_lost_files = False
         # Called at the first change after a checkpoint. The log manager sets it.
         self.on_dirty: Callable[[PartitionLog], None] | None = None
         # Called with an offset whose batch is damaged, or may be.

@@ -22,7 +22,8 @@ from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.partition_directory import METADATA_FILE, LogIdentity, read_catch_up_source
+from millstream.broker.log.own_files import METADATA_FILE, is_partition_file, name_foreign, partition_files
+from millstream.broker.log.partition_directory import LogIdentity, read_catch_up_source
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.producer_snapshots import SNAPSHOT_SUFFIX, ProducerSnapshots
 from millstream.broker.log.segment import (
@@ -47,7 +48,7 @@ from millstream.wal import CorruptionError
 def has_records(disk: Disk, directory: str) -> bool:
     """Whether a file other than partition.metadata has contents. If not, a crash or error interrupted the creation of
     this directory before any record was acknowledged."""
-    return any(disk.size(f"{directory}/{name}") for name in disk.list(directory) if name != METADATA_FILE)
+    return any(disk.size(f"{directory}/{name}") for name in partition_files(disk, directory) if name != METADATA_FILE)
 
 
 def create_log(disk: Disk, identity: LogIdentity, config: LogConfig) -> PartitionLog:
@@ -91,11 +92,11 @@ def open_log(
     offset up to which the segments must have all records according to the journal, see `SyncedLog`."""
     directory = identity.directory
     log_disk = LogDisk(disk, directory)
-    names = finish_or_undo_swaps(disk, directory, disk.list(directory))
+    names = finish_or_undo_swaps(disk, directory, _own_names(disk, directory))
     segments = [Segment(log_disk, directory, base) for base in _base_offsets(names)]
     if may_start_later and segments:
         log_start_offset = max(log_start_offset, segments[0].base_offset)
-    marked = {int(name[:20]) for name in names if name.endswith(MARKER_SUFFIX) and name[:20].isdigit()}
+    marked = {int(name[:20]) for name in names if name.endswith(MARKER_SUFFIX)}
     has_closed_size = _check_segments(identity, segments, log_start_offset, recovery_point, closed_bytes, marked)
     lacks_start = _lacks_start(identity, segments, log_start_offset, later_segments)
     _remove_leftovers(disk, directory, names)
@@ -151,6 +152,14 @@ def open_log(
     if marked:
         _check_marked(log, marked)
     return log, verified
+
+
+def _own_names(disk: Disk, directory: str) -> list[str]:
+    """Returns the names of the log's files, and logs the other ones."""
+    names = disk.list(directory)
+    own = list(filter(is_partition_file, names))
+    name_foreign(directory, sorted(set(names).difference(own)))
+    return own
 
 
 def _check_marked(log: PartitionLog, marked: set[int]) -> None:
@@ -256,7 +265,7 @@ def _shrunk(identity: LogIdentity, found_bytes: int, closed_bytes: int) -> Corru
 
 
 def _base_offsets(names: list[str]) -> list[int]:
-    return sorted(int(name[:20]) for name in names if name.endswith(LOG_SUFFIX) and name[:20].isdigit())
+    return sorted(int(name[:20]) for name in names if name.endswith(LOG_SUFFIX))
 
 
 def _remove_leftovers(disk: Disk, directory: str, names: list[str]) -> None:
@@ -266,7 +275,7 @@ def _remove_leftovers(disk: Disk, directory: str, names: list[str]) -> None:
     needs its transaction index."""
     known = set(_base_offsets(names))
     for name in names:
-        orphan = name.endswith(SEGMENT_SUFFIXES) and name[:20].isdigit() and int(name[:20]) not in known
+        orphan = name.endswith(SEGMENT_SUFFIXES) and int(name[:20]) not in known
         if name.endswith(DELETED_SUFFIX) or orphan:
             disk.remove(f"{directory}/{name}")
 

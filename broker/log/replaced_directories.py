@@ -15,8 +15,8 @@ from collections.abc import Callable
 
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.journal_entries import APPEND, REMOVED, SYNCED, LogEntry
+from millstream.broker.log.own_files import METADATA_FILE, remove_partition
 from millstream.broker.log.partition_directory import (
-    METADATA_FILE,
     STRAY_SUFFIX,
     UNKNOWN_CREATION,
     LogIdentity,
@@ -83,7 +83,7 @@ class ReplacedDirectories:
 
     def _create(self, returned: LogReplay, directory: str) -> LogReplay:
         log, creation_id = returned.log, returned.described
-        self._disk.remove_directory(directory)  # left over if an earlier start was interrupted
+        remove_partition(self._disk, directory)  # left over if an earlier start was interrupted
         self._disk.make_directory(directory)
         self._disk.write_new(f"{directory}/{METADATA_FILE}", [encode_metadata(log.topic_id, creation_id)])
         identity = LogIdentity(directory, log.topic, log.topic_id, log.partition, creation_id)
@@ -97,7 +97,7 @@ class ReplacedDirectories:
         for returned, replay in self._replays.items():
             if replay.is_removed:
                 replay.log.close("it was removed")
-                self._disk.remove_directory(replay.log.directory)
+                remove_partition(self._disk, replay.log.directory)
                 continue
             try:
                 self._keep(replay)

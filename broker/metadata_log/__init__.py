@@ -4,6 +4,7 @@
 is only one voter.
 """
 
+from millstream.broker.metadata_log.log_storage import is_metadata_log_file
 from millstream.broker.metadata_log.meta_properties import (
     MetaProperties,
     WrongDirectory,
@@ -47,6 +48,7 @@ __all__ = [
     "dump_entry",
     "dump_snapshot",
     "find_meta_properties",
+    "is_metadata_log_file",
     "is_voter",
     "load_or_create_meta_properties",
     "new_uuid",

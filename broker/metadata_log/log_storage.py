@@ -19,7 +19,15 @@ from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.snapshot_file import Snapshot, SnapshotFile, check
 from millstream.raft import Configuration, Entry, EntryKind, HardState, Ready, SnapshotChunk, SnapshotMetadata
 from millstream.raft.storage import limit_bytes, terms_after
-from millstream.wal import Buffer, CorruptionError, Filesystem, Journal, JournalLimits, make_directory_durably
+from millstream.wal import (
+    Buffer,
+    CorruptionError,
+    Filesystem,
+    Journal,
+    JournalLimits,
+    is_journal_file,
+    make_directory_durably,
+)
 
 ENTRY, HARD_STATE, RESTORED = 2, 3, 4
 
@@ -43,13 +51,17 @@ def unpack_restored(payload: Buffer) -> tuple[int, int]:
     return index, term
 
 
+def is_metadata_log_file(name: str) -> bool:
+    return is_journal_file(name) or name.removesuffix(".tmp") == "snapshot"
+
+
 def open_log(filesystem: Filesystem, directory: str, settings: QuorumSettings) -> LogStorage:
     """Open the metadata log in `directory`. Raises StorageError."""
     return LogStorage(filesystem, directory, bootstrap=settings.bootstrap, limits=settings.limits)
 
 
 def create_log(filesystem: Filesystem, directory: str, snapshot: Snapshot) -> None:
-    """Create a log that continues after `snapshot`. The directory must not exist. Raises StorageError."""
+    """Create a log that continues after `snapshot`. The directory must have no log. Raises StorageError."""
     make_directory_durably(filesystem, directory)
     SnapshotFile(filesystem, directory).write(snapshot)
     journal = Journal.open(filesystem, directory)
@@ -260,6 +272,7 @@ class LogStorage:
         last = self._journal.next_sequence - 1
         while self._journal.commit() < last:
             pass
+        self._journal.require_in_place()
 
     def write_snapshot(self, snapshot: Snapshot) -> None:
         """Write a snapshot, unless the file has a newer one. Called on the worker thread."""

@@ -31,6 +31,7 @@ from millstream.broker.metadata_log.log_storage import (
     RESTORED,
     LogStorage,
     create_log,
+    is_metadata_log_file,
     open_log,
     unpack_entry,
     unpack_hard_state,
@@ -39,7 +40,7 @@ from millstream.broker.metadata_log.log_storage import (
 from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.snapshot_file import SnapshotFile, snapshot_of
 from millstream.raft import Configuration, EntryKind, MessageError, decode_configuration
-from millstream.wal import Buffer, Filesystem, StorageError
+from millstream.wal import Buffer, Filesystem, StorageError, remove_own_files
 
 
 def begin_new_cluster(
@@ -58,7 +59,7 @@ def begin_new_cluster(
         storage.close()
     changed = change(image)
     snapshot = snapshot_of(changed, index=last, term=term, configuration=configuration)
-    filesystem.remove_directory(directory)
+    remove_own_files(filesystem, directory, is_metadata_log_file)
     create_log(filesystem, directory, snapshot)
     return changed
 

@@ -16,6 +16,7 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.health.disk import DiskState
+from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.log import (
     Checkpoint,
     Cleanable,
@@ -91,6 +92,8 @@ class Housekeeping:
         self._checkpoint_due_ms = 0
         self._journal_bytes_kept = 0
         self._checkpoint_failure = ""
+        # Whether the last checkpoint kept the journal for a partition that is offline or has failed.
+        self._has_kept_journal = False
         self._retry_not_before_ms = 0
         # Checkpoints must not overlap: if two overlapping ones failed, the next checkpoint would repeat the syncs of
         # only one of them.
@@ -182,6 +185,15 @@ class Housekeeping:
         checkpoint = await self._sync(self._logs.begin_checkpoint_steps(self._journal.next_sequence))
         await in_worker(self._journal.trim, checkpoint.sequence)
         self._journal_bytes_kept = self._journal.size_bytes
+        self._has_kept_journal = not checkpoint.sequence
+
+    def journal_findings(self) -> Iterator[Finding]:
+        if self._checkpoint_failure or (self._has_kept_journal and self._logs.need_journal):
+            node_id = self._partitions.node_id
+            cause = "checkpoints fail" if self._checkpoint_failure else "a partition is offline or has failed"
+            problem = f"The journal of node {node_id} cannot be trimmed, because {cause}"
+            advice = "It grows until the disk is full. The node's log says what to do."
+            yield Finding(Kind.JOURNAL_NOT_TRIMMED, Severity.WARNING, problem, advice, node_id)
 
     async def _sync_now(self, logs: list[PartitionLog]) -> None:
         """Make a checkpoint of only these logs now, because the next checkpoint of all logs may be a minute away."""

@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 
-from millstream.broker.log import CHECKPOINT_VERSION, METADATA_FILE, Disk, journal_entries
+from millstream.broker.log import CHECKPOINT_VERSION, METADATA_FILE, Disk, is_node_file, journal_entries
 from millstream.broker.metadata_log import WrongDirectory
 from millstream.wal import Filesystem, StorageError, committed_kinds
 
@@ -28,7 +28,7 @@ def refuse_newer_files(filesystem: Filesystem, data: str, names: Sequence[str], 
     disk = Disk(filesystem, 1)
     try:
         for name in names:
-            if name.endswith(CHECKPOINT_SUFFIX):
+            if name.endswith(CHECKPOINT_SUFFIX) and is_node_file(name):
                 _check_version(disk, f"{data}/{name}", _OF_CHECKPOINT, CHECKPOINT_VERSION)
         for name in partitions:
             _check_version(disk, f"{data}/{name}/{METADATA_FILE}", _OF_PARTITION, PARTITION_VERSION)

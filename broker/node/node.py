@@ -39,6 +39,7 @@ from millstream.broker.network import Dispatcher
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
+from millstream.broker.node.file_watch import FILE_CHECK_S, FileWatch
 from millstream.broker.node.handler_services import build_services
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.node.listeners import NodeListeners
@@ -265,6 +266,7 @@ class Node:
     def _start_background_tasks(self, config: BrokerConfig) -> None:
         self._housekeeping.start(self._background)
         self._partition_services.start_replication(self._background)
+        self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
         self._security.watch_files(self._background)
         self._background.every(HEALTH_CHECK_S, "health", self._health.log_changes)
         if config.delegation_token_secret_key:
@@ -340,7 +342,12 @@ class Node:
             certificates=self._security.used_certificates,
             now_ms=self._core.clock.now_ms,
             clock_has_jumped=lambda: self._core.clock.has_jumped,
-            of_replicas=lambda: [*self._partition_services.findings(), *self._coordinators.findings()],
+            of_replicas=lambda: [
+                *self._partition_services.findings(),
+                *self._coordinators.findings(),
+                *self._file_watch.findings(),
+                *self._housekeeping.journal_findings(),
+            ],
         )
         self._coordinators = Coordinators(
             self._core,
@@ -394,6 +401,9 @@ class Node:
             slices=self._core.slices,
             changing_files=self._lock.changing_files,
             remote_end_offset=self._partition_services.remote_end_offset,
+        )
+        self._file_watch = FileWatch(
+            self._storage, self._partitions, self._publisher, on_journal_lost=self._storage_failed, stop_node=self._fail
         )
         self._partition_services.log_checks.use(self._housekeeping)
         apis = self._optional.add_apis(APIS, self._core, self._services, self._housekeeping)

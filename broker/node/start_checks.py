@@ -25,12 +25,18 @@ from dataclasses import dataclass
 from millstream.broker.cluster import find_cluster, member_addresses, stands_alone
 from millstream.broker.config import BrokerConfig
 from millstream.broker.health.disk import FULL_BYTES
-from millstream.broker.log import DELETE_SUFFIX, parse_directory_name, remove_paths
+from millstream.broker.log import (
+    find_partitions,
+    is_deleted_partition,
+    is_partition_file,
+    remove_paths,
+)
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataImage
 from millstream.broker.metadata_log import (
     MetaProperties,
     WrongDirectory,
     check_meta_properties,
+    is_metadata_log_file,
     new_uuid,
     read_metadata,
     uuid_text,
@@ -44,7 +50,7 @@ from millstream.broker.node.security import NodeSecurity
 from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
-from millstream.wal import SPARE_SUFFIX, Filesystem, StorageError
+from millstream.wal import Filesystem, StorageError, is_journal_leftover, remove_own_files
 
 METADATA, JOURNAL = "metadata", "journal"
 # The free space that a start needs: it writes a few small files, and the first entries of the metadata log.
@@ -107,9 +113,8 @@ def forget_votes(found: DataDirectory, filesystem: Filesystem) -> None:
 
     If `meta.properties` has no cluster id, it is removed, so the node gets a new directory id. The controllers then do
     not take it for the voter whose votes were lost."""
-    if filesystem.exists(f"{found.path}/{METADATA}"):
-        # This metadata log has no entry of any cluster. Earlier versions left such a log when they refused to start.
-        filesystem.remove_directory(f"{found.path}/{METADATA}")
+    # This metadata log has no entry of any cluster. Earlier versions left such a log when they refused to start.
+    remove_own_files(filesystem, f"{found.path}/{METADATA}", is_metadata_log_file)
     if found.properties is not None and not found.cluster_id:
         filesystem.remove(f"{found.path}/meta.properties")
 
@@ -129,7 +134,7 @@ def check_data_directory(config: BrokerConfig, filesystem: Filesystem) -> DataDi
         path,
         check_meta_properties(filesystem, path, node_id=config.node_id),
         read_metadata(TrialFilesystem(filesystem), f"{path}/{METADATA}") if METADATA in names else EMPTY_IMAGE,
-        [name for name in names if parse_directory_name(name) is not None],
+        list(find_partitions(filesystem, path)) if names else [],
     )
     refuse_newer_files(filesystem, path, names, found.partitions)
     if found.metadata.cluster_id:
@@ -237,15 +242,18 @@ def _unneeded(filesystem: Filesystem, path: str) -> list[str]:
     """Directories of deleted partitions, and spare segments of the journal."""
     names = filesystem.list(path) if filesystem.exists(path) else []
     in_journal = filesystem.list(f"{path}/{JOURNAL}") if JOURNAL in names else []
-    spares = [f"{path}/{JOURNAL}/{name}" for name in in_journal if name.endswith(SPARE_SUFFIX)]
-    return [*spares, *(f"{path}/{name}" for name in names if name.endswith(DELETE_SUFFIX))]
+    spares = [f"{path}/{JOURNAL}/{name}" for name in in_journal if is_journal_leftover(name)]
+    return [*spares, *(f"{path}/{name}" for name in names if is_deleted_partition(name))]
 
 
 def _spare_bytes(filesystem: Filesystem, path: str) -> int:
     """The bytes that `make_room` can free: the reserve file, deleted partitions and spare journal segments."""
     files = [f"{path}/{RESERVE_FILE}"] if filesystem.exists(f"{path}/{RESERVE_FILE}") else []
     for each in _unneeded(filesystem, path):
-        files += [f"{each}/{name}" for name in filesystem.list(each)] if each.endswith(DELETE_SUFFIX) else [each]
+        if is_deleted_partition(os.path.basename(each)):
+            files += [f"{each}/{name}" for name in filesystem.list(each) if is_partition_file(name)]
+        else:
+            files.append(each)
     return sum(map(filesystem.size, files))
 
 

@@ -21,11 +21,12 @@ from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.durability import replace_journal
-from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, Disk, LogManager
+from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, Disk, LogManager, name_foreign
 from millstream.broker.metadata import MetadataDelta, MetadataImage
+from millstream.broker.metadata_log import is_metadata_log_file
 from millstream.broker.partition import HighWatermarkCheckpoint
 from millstream.broker.platform.disk_reserve import DiskReserve
-from millstream.wal import Filesystem, Journal, JournalLimits, read_atomic, write_atomically
+from millstream.wal import Filesystem, Journal, JournalLimits, is_journal_file, read_atomic, write_atomically
 
 logger = logging.getLogger(__name__)
 
@@ -81,6 +82,7 @@ def open_storage(
     if journal is not None:
         logs.find_synced(journal)
     logs.load_all(now_ms=now_ms)
+    _name_foreign_files(logs.disk, data)
     has_crashed = logs.has_partitions and not logs.was_clean
     lacks_records = may_lack_records(filesystem, data, boot_id, has_crashed=has_crashed)
     journal = journal or Journal.open(filesystem, journal_path, limits)
@@ -109,6 +111,12 @@ def open_storage(
         # records that are not in the journal, and the next start must still detect a power failure.
         store_boot_id(filesystem, data, boot_id, flush=flush)
     return Storage(logs, journal, HighWatermarkCheckpoint(filesystem, data), flush, lacks_records)
+
+
+def _name_foreign_files(disk: Disk, data_directory: str) -> None:
+    for name, is_own in (("journal", is_journal_file), ("metadata", is_metadata_log_file)):
+        if disk.exists(path := f"{data_directory}/{name}"):
+            name_foreign(path, [each for each in disk.list(path) if not is_own(each)])
 
 
 def may_lack_records(filesystem: Filesystem, data_directory: str, boot_id: str, *, has_crashed: bool) -> bool:

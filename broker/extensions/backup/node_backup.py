@@ -31,7 +31,9 @@ from millstream.broker.log import (
     RECOVERY_POINTS,
     Disk,
     decode_metadata,
-    parse_directory_name,
+    find_partitions,
+    is_node_file,
+    is_partition_file,
     read_checkpoint,
     verified_batches,
 )
@@ -117,7 +119,9 @@ class NodeBackup:
         self._recovery_points = read_checkpoint(self._disk, f"{self.data}/{RECOVERY_POINTS}")
         self.partitions(self._recovery_points)
         for entry in os.scandir(self.data):
-            if entry.is_file() and entry.name not in SKIPPED_FILES and entry.name != HIGH_WATERMARKS:
+            # Files of the operator, such as settings, are copied if they can be read.
+            is_wanted = is_node_file(entry.name) or os.access(entry, os.R_OK)
+            if is_wanted and entry.is_file() and entry.name not in SKIPPED_FILES and entry.name != HIGH_WATERMARKS:
                 self._file(entry.name)
         if os.path.isdir(f"{self.data}/{PROCESSES_DIRECTORY}"):
             for entry in os.scandir(f"{self.data}/{PROCESSES_DIRECTORY}"):
@@ -174,12 +178,11 @@ class NodeBackup:
 
         Without `recovery_points`, errors are ignored: a later call copies the partitions again."""
         try:
-            names = {name for name in os.listdir(self.data) if parse_directory_name(name) is not None} - set(without)
+            found = find_partitions(self._disk.filesystem, self.data)
         except FileNotFoundError:
             raise StorageError(f"{self.data} was removed during the backup: make a new one") from None
-        for name in sorted(names):
-            key = parse_directory_name(name)
-            assert key is not None
+        for name in sorted(found.keys() - set(without)):
+            key = found[name]
             identity = self._identity(name)
             try:
                 self._partition(name, None if recovery_points is None else recovery_points.get(key, 0))
@@ -207,7 +210,7 @@ class NodeBackup:
         """Copy the directory of one partition.
 
         Raises CorruptionError if records before `recovery_point` are damaged. The journal has all later ones."""
-        names = sorted(os.listdir(f"{self.data}/{directory}"))
+        names = sorted(filter(is_partition_file, os.listdir(f"{self.data}/{directory}")))
         logs = [name for name in names if name.endswith(".log")]
         for name in names:
             if name in logs:

@@ -27,8 +27,9 @@ from millstream.broker.log import (
     METADATA_FILE,
     Disk,
     decode_metadata,
+    find_partitions,
     journal_entries,
-    parse_directory_name,
+    partition_files,
     verified_batches,
 )
 from millstream.broker.metadata import (
@@ -49,6 +50,7 @@ from millstream.broker.metadata_log import (
     WrongDirectory,
     create_first_log,
     find_meta_properties,
+    is_metadata_log_file,
     new_uuid,
     read_metadata,
     uuid_text,
@@ -57,7 +59,7 @@ from millstream.broker.metadata_log import (
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.protocol.records import CHOSEN_PRODUCER_ID_MIN, BatchHeader, iterate_batches
-from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError
+from millstream.wal import CorruptionError, Journal, OsFilesystem, StorageError, remove_own_files
 
 KEEP_EVERYTHING = {"retention.ms": "-1", "retention.bytes": "-1"}
 # How far the next producer id is set above the highest known one. A running producer can have a higher id than any that
@@ -164,10 +166,7 @@ def _find_partitions(data: str, on_read: Callable[[int], None]) -> list[FoundPar
     found: dict[tuple[bytes, int], FoundPartition] = {}
     ids: dict[str, bytes] = {}
     try:
-        for name in sorted(os.listdir(data) if os.path.isdir(data) else ()):
-            key = parse_directory_name(name)
-            if key is None:
-                continue
+        for name, key in find_partitions(disk.filesystem, data).items() if os.path.isdir(data) else ():
             topic_id = _topic_id(disk, f"{data}/{name}")
             if topic_id is None:
                 continue
@@ -195,7 +194,9 @@ def _find_partitions(data: str, on_read: Callable[[int], None]) -> list[FoundPar
 def _topic_id(disk: Disk, directory: str) -> bytes | None:
     """Returns the topic id of a directory. None if its creation was interrupted before it had records."""
     path = f"{directory}/{METADATA_FILE}"
-    has_records = any(name.endswith(".log") and disk.size(f"{directory}/{name}") for name in disk.list(directory))
+    has_records = any(
+        name.endswith(".log") and disk.size(f"{directory}/{name}") for name in partition_files(disk, directory)
+    )
     content = disk.read_if_exists(path) or b""
     return decode_metadata(content, path) if content or has_records else None
 
@@ -204,7 +205,7 @@ def _batches(disk: Disk, directory: str, on_read: Callable[[int], None]) -> Iter
     """Yields the headers of all intact batches in a partition's directory.
 
     Damage is not reported here: the node's next start repairs an incomplete end, and refuses a damaged partition."""
-    for name in sorted(os.listdir(directory)):
+    for name in partition_files(disk, directory):
         if name.endswith(".log"):
             path = f"{directory}/{name}"
             for _, batch, header in verified_batches(disk, path, 0, os.path.getsize(path)):
@@ -283,8 +284,8 @@ def _write(data: str, image: MetadataImage, properties: MetaProperties) -> None:
         incomplete,
         f"{data}/metadata",
     ):  # safe to remove: `_require_lost_metadata` has checked that an existing metadata log has no cluster id
-        if filesystem.exists(former):
-            filesystem.remove_directory(former)
+        if left := remove_own_files(filesystem, former, is_metadata_log_file):
+            raise StorageError(f"{former}/{left[0]} does not belong to a metadata log: move it to another place")
     create_first_log(filesystem, incomplete, image, properties.node_id)
     write_meta_properties(filesystem, data, replace(properties, cluster_id=image.cluster_id))
     filesystem.rename(incomplete, f"{data}/metadata")

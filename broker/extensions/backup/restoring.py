@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -47,7 +48,7 @@ from millstream.checksum import crc32c
 from millstream.wal import CorruptionError, OsFilesystem, StorageError, read_committed
 
 # Entries that do not make a directory count as non-empty, because file systems create them in their root directory.
-IGNORED = {"lost+found"}
+IGNORED = re.compile(r"lost\+found|\.(Trash.*|snapshots?|zfs|DS_Store|fseventsd|Spotlight-V100)")
 INCOMPLETE_METADATA = f"{METADATA}.incomplete"
 
 
@@ -176,7 +177,7 @@ def restore_backup(
 
     The metadata log is renamed last. Without it, a node does not start, so an incomplete restore is never used.
     Raises DirectoryInUse, StorageError and CorruptionError."""
-    if os.path.isdir(data) and set(os.listdir(data)) - IGNORED:
+    if os.path.isdir(data) and not all(map(IGNORED.fullmatch, os.listdir(data))):
         raise StorageError(f"{data} is not empty: a backup can only be restored into an empty directory")
     if as_new_cluster:
         require_one_process(backup)

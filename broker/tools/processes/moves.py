@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import logging
 import os
-import shutil
 import signal
 from collections.abc import Sequence
 from contextlib import suppress
@@ -143,8 +142,8 @@ def remove_remains(directory: str) -> None:
     """Remove the leftover files of processes that have left the cluster, and `directory` itself if it is then empty."""
     with suppress(OSError):
         for name in os.listdir(directory):
-            if name.endswith(REMOVED_SUFFIX):
-                shutil.rmtree(os.path.join(directory, name))
+            if name.endswith(REMOVED_SUFFIX) and name.removesuffix(REMOVED_SUFFIX).isdecimal():
+                _remove_node_files(os.path.join(directory, name))
             elif name == SPREAD_FILE:
                 os.remove(os.path.join(directory, name))
         os.rmdir(directory)
@@ -155,7 +154,7 @@ def has_partitions(member: Member) -> bool:
 
     True if the directory exists, but cannot be read now."""
     # Imported late: a supervisor rarely needs it.
-    from millstream.broker.log import DELETE_SUFFIX, METADATA_FILE
+    from millstream.broker.log import METADATA_FILE, is_deleted_partition
 
     directory = member.plan.directory
     try:
@@ -166,7 +165,7 @@ def has_partitions(member: Member) -> bool:
         logger.warning("%s is no longer wanted, but stays, because its directory cannot be read: %s", member, error)
         return True
     for name in names:
-        if not name.endswith(DELETE_SUFFIX) and os.path.exists(os.path.join(directory, name, METADATA_FILE)):
+        if not is_deleted_partition(name) and os.path.exists(os.path.join(directory, name, METADATA_FILE)):
             logger.warning(
                 "%s is no longer wanted, but stays, because %s has records. If the cluster has this partition, the "
                 "nodes may not see it: add their user to super.users. Otherwise, move the directory elsewhere",
@@ -186,10 +185,37 @@ def _remove_directory(member: Member) -> None:
     directory = member.plan.directory
     removed = directory + REMOVED_SUFFIX
     try:
-        shutil.rmtree(removed, ignore_errors=True)
+        _remove_node_files(removed)
         os.rename(directory, removed)
-        shutil.rmtree(removed)
+        _remove_node_files(removed)
     except OSError as error:
         logger.warning("the empty directory of %s could not be removed: %s", member, error)
         return
     logger.info("%s has left the cluster, and its partitions are on the other processes", member)
+
+
+def _remove_node_files(directory: str) -> None:
+    """Remove what a node without partitions has made in its data directory, and that if it is then empty."""
+    # Imported late: a supervisor rarely needs them.
+    from millstream.broker.log import (
+        is_deleted_partition,
+        is_node_file,
+        is_partition_file,
+        name_foreign,
+        parse_directory_name,
+    )
+    from millstream.broker.metadata_log import is_metadata_log_file
+    from millstream.wal import OsFilesystem, is_journal_file, remove_own_files
+
+    if not os.path.isdir(directory):
+        return
+    filesystem = OsFilesystem()
+    for name in os.listdir(directory):
+        if is_deleted_partition(name):
+            remove_own_files(filesystem, f"{directory}/{name}", is_partition_file)
+        elif parse_directory_name(name) is not None:
+            with suppress(OSError):
+                os.rmdir(f"{directory}/{name}")  # it is empty if its creation was interrupted
+    remove_own_files(filesystem, f"{directory}/journal", is_journal_file)
+    remove_own_files(filesystem, f"{directory}/metadata", is_metadata_log_file)
+    name_foreign(directory, remove_own_files(filesystem, directory, is_node_file))

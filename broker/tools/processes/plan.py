@@ -73,11 +73,21 @@ def process_count(config: BrokerConfig) -> int:
 
 def former_processes(config: BrokerConfig) -> list[int]:
     """The numbers of all processes that have a data directory."""
+    directory = os.path.join(config.data_directory, PROCESSES_DIRECTORY)
     try:
-        names = os.listdir(os.path.join(config.data_directory, PROCESSES_DIRECTORY))
+        names = os.listdir(directory)
     except OSError:
         return []
-    return sorted(int(name) for name in names if name.isascii() and name.isdigit())
+    numbers = {int(name) for name in names if name.isascii() and name.isdigit()}
+    return sorted(number for number in numbers if _is_of_a_node(f"{directory}/{number}"))
+
+
+def _is_of_a_node(path: str) -> bool:
+    try:
+        names = os.listdir(path)
+    except OSError:
+        return os.path.isdir(path)  # the process reports why it cannot read its directory
+    return not names or not {".lock", "meta.properties", "metadata", "journal"}.isdisjoint(names)
 
 
 def plan_processes(

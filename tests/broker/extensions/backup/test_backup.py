@@ -51,6 +51,8 @@ def test_everything_is_restored_and_an_open_transaction_continues(
     writer.init_transactions(TIMEOUT_S)
     writer.begin_transaction()
     deliver(writer, "orders", [{"value": b"before the backup", "partition": 1}])
+    for foreign in ("backup-2026-11-30/folder", "orders-0/folder", "orders-0/gc.log"):
+        Path(node.data_directory, foreign).mkdir(parents=True)
 
     assert "Copied node 1" in message("backup", tmp_path / "backup", "--data", node.data_directory)
     deliver(producer(node.bootstrap), "orders", [{"value": b"after the backup", "partition": 0}])

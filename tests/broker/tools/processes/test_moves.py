@@ -27,11 +27,22 @@ def test_data_of_processes_stay_when_the_remains_of_others_are_removed(tmp_path:
     remove_remains(str(directory))
 
 
+def test_files_of_others_stay_when_the_remains_of_a_process_are_removed(tmp_path: Path) -> None:
+    foreign = {"not-to-be-removed/meta.properties", "2-removed/notes.txt", "2-removed/journal/notes.tmp"}
+    for name in (*foreign, "2-removed/meta.properties", "2-removed/metadata/snapshot", "2-removed/journal/zeros.spare"):
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).touch()
+
+    remove_remains(str(tmp_path))
+
+    assert {str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*") if path.is_file()} == foreign
+
+
 def test_process_that_leaves_keeps_its_directory_while_it_has_records(tmp_path: Path) -> None:
     """The program that moves partitions sees only the topics that its user may describe."""
     member = Member(ProcessPlan(1, 1001, str(tmp_path), is_leaving=True, settings={}))
     (tmp_path / "metadata").mkdir()
-    for name, stays in (("orders-0.0123-delete", False), ("orders-1.0123-stray", True), ("orders-2", True)):
+    for name, stays in ((f"orders-0.{0:032}-delete", False), ("orders-1.0123-stray", True), ("orders-2", True)):
         (tmp_path / name).mkdir()
         (tmp_path / name / "partition.metadata").touch()
         assert has_partitions(member) is stays

@@ -175,4 +175,7 @@ def test_former_processes_are_those_with_a_directory(tmp_path: Path) -> None:
     assert former_processes(config) == []
     for name in ("2", "1", "10", "3-removed", "spread-over"):
         (tmp_path / "processes" / name).mkdir(parents=True)
+    (tmp_path / "processes/2/.lock").touch()
+    (tmp_path / "processes/2026/notes").mkdir(parents=True)
+    (tmp_path / "processes/7").touch()
     assert former_processes(config) == [1, 2, 10]

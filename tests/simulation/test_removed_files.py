@@ -1,0 +1,56 @@
+"""A clean-up job removes files of a running node."""
+
+from __future__ import annotations
+
+import pytest
+from support.exhaustive import mostly_exhaustive
+
+from millstream.broker.health.findings import Kind
+from simulation.clients import admin_create_topic
+from simulation.test_cluster_scenarios import TOPIC
+from simulation.test_repair import start, stored, wait_for_bytes
+from simulation.test_stalled_followers import findings_of
+from simulation.test_start_inside_batch import produce
+from simulation.test_transaction_scenarios import address_of, run
+
+
+def test_only_replica_refuses_records_and_health_says_why():
+    cluster, leader, *_ = start({"log.flush.offset.checkpoint.interval.ms": "3000"}, replicas=1, batches=0)
+    produce(cluster, leader, 1)
+
+    leader.machine.disk.remove_directory(f"data/{TOPIC}-0")
+    cluster.world.run_for(5)
+
+    with pytest.raises(AssertionError, match=r"56|KAFKA_STORAGE_ERROR"):
+        produce(cluster, leader, 1)
+    assert [each.partitions for each in findings_of(cluster, leader, Kind.FILES_REMOVED)] == [(f"{TOPIC}-0",)]
+    assert findings_of(cluster, leader, Kind.JOURNAL_NOT_TRIMMED)
+    cluster.world.close()
+
+
+@pytest.mark.parametrize(("place", "name"), mostly_exhaustive([(0, f"{TOPIC}-0"), (1, f"{TOPIC}-0"), (0, "journal")]))
+def test_node_stops_and_has_all_records_after_its_start(place, name, caplog):
+    cluster, *brokers = start(batches=2)
+    broker, expected = brokers[place], stored(brokers[0])
+
+    broker.machine.disk.remove_directory(f"data/{name}")
+    cluster.world.poll_until(lambda: broker not in cluster.running, within_s=30, what="the node stops")
+
+    assert f"data/{name}" in broker.failure
+    broker.start()
+    wait_for_bytes(cluster, brokers, expected)
+    assert "did not make" not in caplog.text
+    cluster.world.close()
+
+
+@pytest.mark.exhaustive
+def test_removed_metadata_log_is_a_finding_and_acknowledges_no_entry():
+    cluster, broker, other, _ = start(batches=0)
+
+    broker.machine.disk.remove_directory("data/metadata")
+    cluster.world.run_for(2)
+    assert findings_of(cluster, broker, Kind.FILES_REMOVED)
+
+    run(cluster, admin_create_topic(address_of(cluster, other), "next", 1, 1))
+    cluster.world.poll_until(lambda: "data/metadata" in broker.failure, within_s=30, what="the node stops")
+    cluster.world.close()
