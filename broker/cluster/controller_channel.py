@@ -137,7 +137,7 @@ class ControllerChannel:
             if self._peer is not None:
                 self._peer.close()
             self._peer = self._connector.connection(
-                lambda: self._address_of(leader_id), client_id=f"broker-{self._node_id}"
+                lambda: self._address_of(leader_id), client_id=f"broker-{self._node_id}", node_id=leader_id
             )
             self._peer_id = leader_id
         return self._peer

@@ -188,7 +188,8 @@ class QuorumJoiner:
 
     async def _contact_leader(self, leader_id: int) -> None:
         address = self._address_of(leader_id)
-        problem = f"the address of node {leader_id} is not known" if address is None else await self._request(address)
+        unknown = f"the address of node {leader_id} is not known"
+        problem = unknown if address is None else await self._request(address, leader_id)
         if problem:
             self._wait_log.still_waiting(self._loop.time(), problem)
             await self._pause()
@@ -232,7 +233,7 @@ class QuorumJoiner:
             return False
         return True
 
-    async def _request(self, address: Address) -> str:
+    async def _request(self, address: Address, node_id: int | None = None) -> str:
         """Ask one controller to let this node join. Returns why it did not accept, or ""."""
         host, port = self._own_address()
         request = JoinQuorumRequest(
@@ -244,7 +245,7 @@ class QuorumJoiner:
             begins_as_voter=self._begins_as_voter,
             incarnation_id=self._incarnation_id,
         )
-        peer = self._connector.connection(lambda: address, client_id=f"joiner-{self._node_id}")
+        peer = self._connector.connection(lambda: address, client_id=f"joiner-{self._node_id}", node_id=node_id)
         try:
             answer = await peer.send(request, JoinQuorumResponse, version=VERSION, timeout_ms=TIMEOUT_MS)
         except PeerUnreachable as error:
@@ -292,13 +293,23 @@ async def find_cluster(
 
     Used by a node that has partitions but has lost its metadata log. It may join a running cluster, but must not help
     to create a new one."""
-    if not controllers:
+
+    async def ask(address: Address) -> str:
+        await connector.look_up(address[0])
+        with suppress(TimeoutError):
+            async with asyncio.timeout(wait_s):
+                return await _ask_until_led(connector, address, node_id)
         return ""
-    asking = [asyncio.ensure_future(_ask_until_led(connector, address, node_id)) for address in controllers]
-    done, waiting = await asyncio.wait(asking, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
-    for each in waiting:
-        each.cancel()
-    return next((each.result() for each in done), "")
+
+    asking = [asyncio.ensure_future(ask(address)) for address in controllers]
+    try:
+        for answer in asyncio.as_completed(asking):
+            if cluster_id := await answer:
+                return cluster_id
+        return ""
+    finally:
+        for each in asking:
+            each.cancel()
 
 
 async def _ask_until_led(connector: PeerConnector, address: Address, node_id: int) -> str:

@@ -3,8 +3,8 @@
 The response header is v0 in every version, because the client does not know yet which versions the broker supports.
 v3 is flexible, adds the name and version of the client's software (KIP-511), and lists features (KIP-584). v4 adds the
 features whose lowest level is 0: Java clients that send v3 refuse them (KAFKA-17492). In v5, the client can name the
-cluster and the node that it expects. Other nodes send this request, too (network/peer_link.py). Only they and the
-command line of this project learn of private APIs.
+cluster and the node that it expects. Other nodes send this request, too (network/peer_versions.py). Only they and
+the command line of this project learn of private APIs.
 
 Not implemented:
 - features of missing parts, such as eligible.leader.replicas.version: they are not listed.
@@ -19,8 +19,8 @@ from functools import partial
 
 from millstream.broker.handler_support import Services
 from millstream.broker.metadata import KRAFT_VERSION, SUPPORTED, finalized
-from millstream.broker.network import NODE_SOFTWARE, Api
-from millstream.broker.request import RequestContext
+from millstream.broker.network import NODE_SOFTWARE, Api, identity_field
+from millstream.broker.request import ANONYMOUS, RequestContext
 from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import (
@@ -60,7 +60,7 @@ def handle(
     knows_level_0 = context.api_version >= FEATURE_LEVEL_0_MIN_VERSION
     # Only a node that can vote lists kraft.version. The active controller checks for it before it adds a voter.
     can_vote = services.config.is_controller or PrivateApiKey.JOIN_QUORUM not in apis
-    return ApiVersionsResponse(
+    response = ApiVersionsResponse(
         api_keys=[_range(api) for api in apis.values() if knows_private or api.key < FIRST_PRIVATE_KEY],
         supported_features=[
             SupportedFeatureKey(name=name, min_version=low, max_version=high)
@@ -74,6 +74,20 @@ def handle(
             if level
         ],
     )
+    if (request.client_software_name, request.client_software_version) == NODE_SOFTWARE:
+        response.unknown_tagged_fields = identity_field(services.node_id, _visible_cluster_id(services, context))
+    return response
+
+
+def _visible_cluster_id(services: Services, context: RequestContext) -> str:
+    """The cluster id, or "" for a client that may have yet to log in."""
+    session = context.session
+    # The listener on which a broker receives the metadata log is not in the settings.
+    is_open = any(
+        listener.name == session.listener_name and not listener.security_protocol.startswith("SASL")
+        for listener in services.config.listeners
+    )
+    return services.cluster_id if is_open or session.principal != ANONYMOUS else ""
 
 
 def _range(api: Api) -> ApiVersion:

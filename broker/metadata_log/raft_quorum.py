@@ -353,7 +353,7 @@ class RaftQuorum:
         self.watch.peer_connected(node_id)
 
     def peer_lost(self, node_id: int) -> None:
-        """Handle a connection to `node_id` that broke and could not be made again."""
+        """Handle a refused connection to `node_id`: its process has ended."""
         if not self._is_running:
             return
         if node_id == self._soft.leader:

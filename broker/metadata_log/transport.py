@@ -2,9 +2,8 @@
 
 Raft tolerates lost messages. So nothing is queued for an unreachable member, except while its connection is being made.
 
-A broken connection is a fast sign that a process ended, because the operating system closes its connections at once.
-`peer_lost` is called when a connection broke and the next attempt failed, or after LOST_GRACE_S without an answer. A
-node that is only slow keeps its connections.
+When a process ends, the operating system closes its connections and refuses new ones. `peer_lost` is called only for
+such a refusal. A reset or silence may come from the network, so the timeouts of elections and sessions judge those.
 """
 
 from __future__ import annotations
@@ -14,8 +13,8 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from millstream.broker.metadata import SUPPORTED_WITHOUT_FEATURES, FeatureRange
-from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerUnreachable
+from millstream.broker.metadata import FeatureRange
+from millstream.broker.network import Address, OtherCluster, PeerConnection, PeerConnector, PeerRefused, PeerUnreachable
 from millstream.protocol.messages.internal import RaftMessagesRequest, RaftMessagesResponse
 from millstream.raft import Message, encode_message
 
@@ -27,7 +26,8 @@ VERSION_WITH_CLUSTER_ID = 1
 VERSION_WITH_INCARNATION = 3
 # How many messages are kept while a connection is being made. Enough for an election, not for replicating a log.
 MESSAGES_KEPT_MAX = 64
-LOST_GRACE_S = 0.2
+# How many different problems with one member are logged until it answers again.
+PROBLEMS_LOGGED_MAX = 8
 # The timeout of an empty request that checks whether another node is alive. It is long, because a timeout closes the
 # connection, and a node that is only slow must keep it.
 PROBE_TIMEOUT_MS = 60_000.0
@@ -100,7 +100,9 @@ class RaftTransport:
 
     def _open(self, node_id: int) -> _Peer:
         assert self._observer is not None
-        connection = self._connector.connection(lambda: self._address_of(node_id), client_id=f"raft-{self._node_id}")
+        connection = self._connector.connection(
+            lambda: self._address_of(node_id), client_id=f"raft-{self._node_id}", node_id=node_id
+        )
         return _Peer(node_id, connection, self._request, self._observer, self._loop)
 
     def send(self, messages: Sequence[Message]) -> None:
@@ -128,9 +130,7 @@ class RaftTransport:
         """The lowest and highest level of each feature that node `node_id` supports. None if it is not connected."""
         peer = self._peers.get(node_id)
         versions = None if peer is None else peer.connection.versions
-        if versions is None:
-            return None
-        return SUPPORTED_WITHOUT_FEATURES if versions.features is None else versions.features
+        return None if versions is None else versions.features
 
     async def probe(self, node_id: int) -> bytes:
         """Check that a node is alive, with an empty request. Returns the incarnation id of its process.
@@ -177,10 +177,9 @@ class _Peer:
         self.cluster_id: str | None = None
         self._request = request
         self._observer = observer
-        self._loop = loop
         self._kept: list[bytes] = []
         self._is_lost = False
-        self._grace: asyncio.TimerHandle | None = None
+        self._logged: set[str] = set()
         self.task = loop.create_task(self._keep_connected(), name=f"raft-peer-{node_id}")
 
     def send(self, messages: list[bytes]) -> None:
@@ -195,21 +194,17 @@ class _Peer:
     def close(self) -> None:
         self.task.cancel()
         self.connection.close()
-        self._stop_grace()
 
     async def _keep_connected(self) -> None:
         while True:
             try:
                 await self._connect()
             except PeerUnreachable as error:
-                self._kept.clear()
-                if not self._is_lost:
-                    logger.info("could not connect to node %d: %s", self.node_id, error)
-                self._lost()
+                self._failed(error)
                 continue
             self._connected()
-            await self.connection.wait_closed()
-            self._grace = self._loop.call_later(LOST_GRACE_S, self._lost)
+            reason = await self.connection.wait_closed()
+            logger.info("the connection to node %d ended: %s", self.node_id, reason)
 
     async def _connect(self) -> None:
         """Connect, learn the cluster id of the other node, and warn if it differs. Raises PeerUnreachable."""
@@ -219,32 +214,35 @@ class _Peer:
         answer = await self.connection.send(
             request, RaftMessagesResponse, version=VERSION_WITH_CLUSTER_ID, timeout_ms=PROBE_TIMEOUT_MS
         )
-        self.cluster_id = answer.cluster_id
-        if request.cluster_id and answer.cluster_id not in ("", request.cluster_id):
+        self._learn_cluster(answer.cluster_id)
+
+    def _learn_cluster(self, cluster_id: str) -> None:
+        self.cluster_id, own = cluster_id, self._request([]).cluster_id
+        if own and cluster_id not in ("", own):
             logger.warning(
                 "node %d belongs to cluster %s, and this node to cluster %s, but controller.quorum.voters names both. "
-                "Stop the nodes of the cluster that you do not need, empty their data directories, and start them "
-                "again",
+                "Check that its address leads to the right host. If so, stop the nodes of the cluster that you do not "
+                "need, empty their data directories, and start them again",
                 self.node_id,
-                answer.cluster_id,
-                request.cluster_id,
+                cluster_id,
+                own,
             )
 
     def _connected(self) -> None:
-        self._stop_grace()
+        self._logged.clear()
         self._is_lost = False
         kept, self._kept = self._kept, []
         if kept:
             self.connection.post(self._request(kept), version=VERSION)
         self._observer.peer_connected(self.node_id)
 
-    def _lost(self) -> None:
-        self._stop_grace()
-        if not self._is_lost:
+    def _failed(self, error: PeerUnreachable) -> None:
+        self._kept.clear()
+        if str(error) not in self._logged and len(self._logged) < PROBLEMS_LOGGED_MAX:
+            self._logged.add(str(error))
+            logger.info("could not connect to node %d: %s", self.node_id, error)
+        if isinstance(error, OtherCluster) and error.cluster_id != self.cluster_id:
+            self._learn_cluster(error.cluster_id)
+        if isinstance(error, PeerRefused) and not self._is_lost:
             self._is_lost = True
             self._observer.peer_lost(self.node_id)
-
-    def _stop_grace(self) -> None:
-        if self._grace is not None:
-            self._grace.cancel()
-            self._grace = None

@@ -21,7 +21,7 @@ class LeadershipWatch:
     `on_active` callbacks get True when this node becomes the active controller, and False when it ceases to be."""
 
     def __init__(self) -> None:
-        # Nodes whose connection broke and could not be made again.
+        # Nodes that have refused a connection, and have not answered since.
         self.lost: set[int] = set()
         # The last other node that was the active controller. None if there has been none.
         self.deposed: int | None = None

@@ -9,8 +9,11 @@ from millstream.broker.network.dispatch import Dispatcher
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.listener import Listener, ListenerLimits, OpenConnections
 from millstream.broker.network.login_settings import LoginRules, NodeUsers
-from millstream.broker.network.peer import Address, PeerConnection, PeerConnector
-from millstream.broker.network.peer_link import PeerUnreachable, PeerVersions
+from millstream.broker.network.peer import PeerConnection, PeerConnector
+from millstream.broker.network.peer_dialer import OtherCluster, PeerRefused
+from millstream.broker.network.peer_link import Address, PeerUnreachable
+from millstream.broker.network.peer_versions import PeerVersions, identity_field
+from millstream.broker.network.peer_watch import PeerWatch
 from millstream.broker.network.pending_response import Encoder, PendingResponse
 from millstream.broker.network.served_apis import Api, BeginFast, error_response
 from millstream.broker.network.tls import TlsRules
@@ -30,11 +33,15 @@ __all__ = [
     "LoginRules",
     "NodeUsers",
     "OpenConnections",
+    "OtherCluster",
     "PeerConnection",
     "PeerConnector",
+    "PeerRefused",
     "PeerUnreachable",
     "PeerVersions",
+    "PeerWatch",
     "PendingResponse",
     "TlsRules",
     "error_response",
+    "identity_field",
 ]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import socket
 import ssl
 from collections import Counter
 from collections.abc import Collection, Mapping
@@ -108,6 +109,9 @@ class Listener:
             self.name, self.host, self.port, lambda: self._new_connection()[1], backlog=BACKLOG, loop=self._loop
         )
         self.port = self._server.sockets[0].getsockname()[1]
+        for bound in self._server.sockets:
+            # Accepted connections inherit it. As in Kafka, the system's settings decide when probes are sent.
+            bound.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
 
     def _new_connection(self) -> tuple[Connection, asyncio.Protocol]:
         """A connection, and the protocol that receives its data first."""

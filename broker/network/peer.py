@@ -1,12 +1,11 @@
-"""A client connection to another node. It pipelines requests and reconnects when needed.
+"""The one way to reach another node: a connection that pipelines requests, and reconnects when needed.
 
-Responses arrive in the order of the requests. If a response is late, the connection is closed, and all unanswered
-requests fail with `PeerUnreachable`. The next request connects again. After a failed attempt, it first waits for a
-random back-off, which grows up to `BACKOFF_S_MAX`.
+Responses arrive in the order of the requests. If the connection makes no progress (peer_watch.py), it is closed, and
+all unanswered requests fail with `PeerUnreachable`. The next request connects again (peer_dialer.py). After a failed
+attempt, it first waits for a random back-off, which grows up to `BACKOFF_S_MAX`.
 
-Each connection starts with a login, if the listener of the other node needs one, and with an ApiVersions request. Later
-requests use the newest version that both nodes support (peer_link.py). If the login is only valid for a time
-(connections.max.reauth.ms), it is renewed on the open connection, while other requests continue.
+If the login is only valid for a time (connections.max.reauth.ms), it is renewed on the open connection, while other
+requests continue.
 """
 
 from __future__ import annotations
@@ -20,38 +19,26 @@ from millstream.broker.config import host_and_port
 from millstream.broker.event_loop.background import growing_pause_s, shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.network.connection import client_host
-from millstream.broker.network.peer_link import (
-    API_VERSIONS_VERSION,
-    NoCommonVersion,
-    PeerLink,
-    PeerUnreachable,
-    PeerVersions,
-    api_versions_request,
-)
-from millstream.broker.security import ClientExchange, LoginFailed
+from millstream.broker.network.peer_dialer import CONNECT_TIMEOUT_S, HANDSHAKE_TIMEOUT_S, PeerDialer, has_addresses
+from millstream.broker.network.peer_link import Address, PeerLink, PeerUnreachable
+from millstream.broker.network.peer_versions import NoCommonVersion, PeerVersions
+from millstream.broker.network.peer_watch import SILENCE_S, PeerWatch
+from millstream.broker.platform.host_names import LOOKUP_TIMEOUT_S, HostNames
+from millstream.broker.security import LoginFailed
 from millstream.broker.security.client import ClientSecurity
 from millstream.protocol import Request, Response
-from millstream.protocol.errors import ErrorCode
-from millstream.protocol.messages.api_versions import ApiVersionsResponse
 
 BACKOFF_S_MIN = 0.02
 BACKOFF_S_MAX = 0.5
-# The timeout for connecting. It expires only if packets are dropped: a reachable host accepts or refuses at once.
-CONNECT_TIMEOUT_S = 2.0
-# The timeout for connecting with TLS. It is longer than without TLS, because a busy node is slow in the handshake.
-TLS_CONNECT_TIMEOUT_S = 10.0
-# The timeout for the ApiVersions response. It is longer than CONNECT_TIMEOUT_S, because a busy node accepts connections
-# before it can answer.
-API_VERSIONS_TIMEOUT_S = 10.0
-# If a node disconnects on this many ApiVersions requests, it is assumed to run an old release without that API.
-API_VERSIONS_ATTEMPTS = 2
+# If connections are given up before their first response, the node may be slow. Each next one then tolerates twice as
+# much silence, up to this limit.
+SILENCE_S_MAX = 32.0
 # A login that expires is renewed after this fraction of its lifetime. That leaves much time, because the other node
 # answers earlier requests before the new login.
 LOGIN_RENEWAL = 0.5
 # The shortest time before a login is renewed. Nodes refuse a second login within one second, and their clocks differ.
 LOGIN_RENEWAL_S_MIN = 1.1
 
-Address = tuple[str, int]
 R = TypeVar("R", bound=Response)
 
 
@@ -59,7 +46,8 @@ class PeerConnection:
     """A connection to another node, which reconnects when needed.
 
     `address` is called before each attempt to connect. `on_closed` is called when the other side or a failure ended an
-    open connection, but not after `close`. `on_opened` gets the host and its IP address.
+    open connection, but not after `close`. `on_opened` gets the host and its IP address. With a `node_id`, only
+    that node of this node's cluster is accepted.
 
     All methods must be called on the event loop's thread."""
 
@@ -72,9 +60,13 @@ class PeerConnection:
         on_closed: Callable[[], None] = lambda: None,
         on_opened: Callable[[str, str], None] = lambda host, ip_address: None,
         connect_timeout_s: float = CONNECT_TIMEOUT_S,
-        api_versions_timeout_s: float = API_VERSIONS_TIMEOUT_S,
+        handshake_timeout_s: float = HANDSHAKE_TIMEOUT_S,
         jitter: Callable[[], float] = random.random,
         security: Callable[[], ClientSecurity] = ClientSecurity,
+        node_id: int | None = None,
+        cluster_id: Callable[[], str] = str,
+        names: HostNames | None = None,
+        watch: PeerWatch | None = None,
     ) -> None:
         self._security = security
         self._address = address
@@ -82,8 +74,13 @@ class PeerConnection:
         self._loop = loop
         self._on_closed = on_closed
         self._on_opened = on_opened
-        self._connect_timeout_s = connect_timeout_s
-        self._api_versions_timeout_s = api_versions_timeout_s
+        self._dialer = PeerDialer(
+            node_id, cluster_id, client_id, security, names or HostNames(), loop, connect_timeout_s, handshake_timeout_s
+        )
+        self._watch = watch or PeerWatch(loop)
+        self._silence_s = SILENCE_S
+        # Whether a request was answered over the current connection.
+        self._has_answered = False
         self._jitter = jitter
         self._link: PeerLink | None = None
         self._connecting: asyncio.Task[PeerLink] | None = None
@@ -119,14 +116,11 @@ class PeerConnection:
         """Send a request and return its response. `version` is the newest that the caller supports.
 
         A large response is decoded in `slices`, if they are given.
-        Raises PeerUnreachable if there is no response within `timeout_ms` after sending."""
+        Raises PeerUnreachable if the connection is lost, or receives nothing for `timeout_ms` after sending."""
         link = self._link or await self._connected()
-        future = link.send(request, response_type, version, slices)
-        timer = self._loop.call_later(timeout_ms / 1000, link.abort, f"no response within {timeout_ms:.0f} ms")
-        try:
-            return cast(R, await future)
-        finally:
-            timer.cancel()
+        response = await link.send(request, response_type, version, slices, timeout_ms / 1000)
+        self._has_answered = True
+        return cast(R, response)
 
     def post(self, request: Request, *, version: int) -> bool:
         """Send a one-way message. Returns False if there is no connection, or if it is congested."""
@@ -147,10 +141,13 @@ class PeerConnection:
         if self._link is not None:
             self._link.abort("this node closed the connection")
 
-    async def wait_closed(self) -> None:
-        """Return when there is no open connection."""
-        if self._link is not None:
-            await shared(self._link.ended)
+    async def wait_closed(self) -> str:
+        """Return when there is no open connection, with the reason why it ended."""
+        link = self._link
+        if link is None:
+            return "the connection is closed"
+        await shared(link.ended)
+        return link.end_reason
 
     # --- connecting ----------------------------------------------------------------------------------------------
 
@@ -177,115 +174,69 @@ class PeerConnection:
         wait_s = self._not_before_s - self._loop.time()
         if wait_s > 0:
             await asyncio.sleep(wait_s)  # the back-off
+        began_s = self._loop.time()
+        try:
+            link = await self._open()
+        except PeerUnreachable:
+            self._back_off(began_s)
+            raise
+        self._link, self._has_answered = link, False
+        link.on_ended = self._link_ended
+        self._watch.add(link, self._try_another, self._silence_s)
+        if link.login_lifetime_ms:
+            renewing = self._loop.create_task(self._renew_login(link), name="renew-login")
+            link.ended.add_done_callback(lambda _: renewing.cancel())
+        self._on_opened(link.address[0], client_host(link.peer_name))
+        return link
+
+    async def _open(self) -> PeerLink:
         address = self._address()
         if address is None:
-            raise self._failed("its address is not known")
-        for _ in range(API_VERSIONS_ATTEMPTS):
-            link = await self._open(address)
-            try:
-                link.versions = await self._request_versions(link, address)
-            except asyncio.CancelledError:
-                link.abort("this node closed the connection")
-                raise
-            if link.versions is not None:
-                break
-        else:
-            link = await self._open(address)
-            link.versions = PeerVersions.assumed(host_and_port(*address))
-        self._failures = 0
+            raise PeerUnreachable("its address is not known")
+        link = await self._dialer.open(address)
         if link.ended.done():
-            raise self._failed(f"{host_and_port(*address)} closed the connection at once")
-        self._link = link
-        self._on_opened(address[0], client_host(link.peer_name))
+            raise PeerUnreachable(f"{host_and_port(*address)} closed the connection at once")
         return link
 
-    async def _open(self, address: Address) -> PeerLink:
-        security = self._security()
-        if security.problem:
-            raise self._failed(f"{host_and_port(*address)}: {security.problem}")
+    async def _try_another(self) -> str:
         try:
-            if security.context is None:
-                async with asyncio.timeout(self._connect_timeout_s):
-                    _, link = await self._loop.create_connection(self._new_link, *address)
-            else:
-                async with asyncio.timeout(TLS_CONNECT_TIMEOUT_S):
-                    _, link = await self._loop.create_connection(self._new_link, *address, ssl=security.context)
-        except TimeoutError:
-            raise self._failed(f"{host_and_port(*address)} does not answer") from None
-        except OSError as error:
-            raise self._failed(f"{host_and_port(*address)}: {error.strerror or error}") from None
-        if security.new_login is not None:
-            session_ms = await self._log_in(link, security.new_login(address[0]), address)
-            if session_ms:
-                renewing = self._loop.create_task(self._renew_login(link, address, session_ms), name="renew-login")
-                link.ended.add_done_callback(lambda _: renewing.cancel())
-        return link
+            link = await self._open()
+        except PeerUnreachable as error:
+            return str(error)
+        link.abort("this node closed the connection")
+        return ""
 
-    def _new_link(self) -> PeerLink:
-        return PeerLink(self._client_id, self._loop, self._link_ended)
-
-    async def _log_in(self, link: PeerLink, login: ClientExchange, address: Address) -> int:
-        """Log in over `link`. Returns the lifetime of the login in ms, or 0 if it never expires."""
-        try:
-            async with asyncio.timeout(self._api_versions_timeout_s):
-                return await link.log_in(login)
-        except asyncio.CancelledError:
-            link.abort("this node closed the connection")
-            raise
-        except (LoginFailed, PeerUnreachable, TimeoutError) as error:
-            reason = str(error) or "it does not answer"
-            raise self._refused(link, f"the login to {host_and_port(*address)} failed: {reason}") from None
-
-    async def _renew_login(self, link: PeerLink, address: Address, session_ms: int) -> None:
+    async def _renew_login(self, link: PeerLink) -> None:
         """Repeat the SASL login on the open connection before each expiry, until the connection ends."""
-        while session_ms:
-            await asyncio.sleep(max(session_ms / 1000 * LOGIN_RENEWAL, LOGIN_RENEWAL_S_MIN))
+        while link.login_lifetime_ms:
+            await asyncio.sleep(max(link.login_lifetime_ms / 1000 * LOGIN_RENEWAL, LOGIN_RENEWAL_S_MIN))
             new_login = self._security().new_login
             if new_login is None:
                 return  # The settings no longer have a login. The next attempt to connect reports any problem.
             try:
                 # The new login has no time limit, because it waits behind earlier requests. Each of those has a limit.
-                session_ms = await link.log_in(new_login(address[0]))
+                await link.log_in(new_login(link.address[0]))
             except (LoginFailed, PeerUnreachable) as error:
-                link.abort(f"the new login to {host_and_port(*address)} failed: {error}")
+                link.abort(f"the new login to {host_and_port(*link.address)} failed: {error}")
                 return
 
-    async def _request_versions(self, link: PeerLink, address: Address) -> PeerVersions | None:
-        """Ask the other node for its API versions.
-
-        Returns None if it closes the connection: it does not support ApiVersions, or it is shutting down."""
-        if link.ended.done():
-            return None
-        try:
-            async with asyncio.timeout(self._api_versions_timeout_s):
-                response = cast(
-                    ApiVersionsResponse,
-                    await link.send(api_versions_request(), ApiVersionsResponse, API_VERSIONS_VERSION),
-                )
-        except TimeoutError:
-            raise self._refused(link, f"{host_and_port(*address)} does not answer ApiVersions") from None
-        except PeerUnreachable:
-            return None
-        if response.error_code:
-            code = ErrorCode(response.error_code).name
-            raise self._refused(link, f"{host_and_port(*address)} answers ApiVersions with {code}")
-        return PeerVersions.from_response(host_and_port(*address), response)
-
-    def _refused(self, link: PeerLink, reason: str) -> PeerUnreachable:
-        link.abort(reason)
-        return self._failed(reason)
-
-    def _failed(self, reason: str) -> PeerUnreachable:
+    def _back_off(self, since_s: float) -> None:
         self._failures += 1
         longest_s = growing_pause_s(self._failures + 1, BACKOFF_S_MIN, BACKOFF_S_MAX)
-        self._not_before_s = self._loop.time() + longest_s * (0.5 + self._jitter() / 2)
-        return PeerUnreachable(reason)
+        self._not_before_s = since_s + longest_s * (0.5 + self._jitter() / 2)
 
     def _link_ended(self, link: PeerLink) -> None:
-        if self._link is link:
-            self._link = None
-            if not self._closed:
-                self._on_closed()
+        self._link = None
+        self._watch.remove(link)
+        if self._closed:
+            return
+        if self._has_answered:
+            self._failures, self._silence_s = 0, SILENCE_S
+        else:
+            self._back_off(self._loop.time())
+            if link.is_given_up:
+                self._silence_s = min(2 * self._silence_s, SILENCE_S_MAX)
+        self._on_closed()
 
 
 class PeerConnector:
@@ -297,8 +248,16 @@ class PeerConnector:
         *,
         jitter: Callable[[], float] = random.random,
         security: Callable[[], ClientSecurity] = ClientSecurity,
+        cluster_id: Callable[[], str] = str,
+        names: HostNames | None = None,
+        watch: PeerWatch | None = None,
     ) -> None:
-        """`jitter` returns random numbers between 0 and 1. They spread reconnects over time."""
+        """`jitter` returns random numbers between 0 and 1. They spread reconnects over time.
+
+        The connectors of one node share `names` and `watch`."""
+        self._cluster_id = cluster_id
+        self._names = names or HostNames()
+        self._watch = watch or PeerWatch(loop)
         self._security = security
         self._loop = loop
         self._jitter = jitter
@@ -306,15 +265,22 @@ class PeerConnector:
         self.reached: dict[str, str] = {}
 
     def connection(
-        self, address: Callable[[], Address | None], *, client_id: str, on_closed: Callable[[], None] = lambda: None
+        self, address: Callable[[], Address | None], *, client_id: str, node_id: int | None = None
     ) -> PeerConnection:
         """A new `PeerConnection`, which connects at its first request."""
         return PeerConnection(
             address,
             client_id=client_id,
             loop=self._loop,
-            on_closed=on_closed,
             on_opened=self.reached.__setitem__,
             jitter=self._jitter,
             security=self._security,
+            node_id=node_id,
+            cluster_id=self._cluster_id,
+            names=self._names,
+            watch=self._watch,
         )
+
+    async def look_up(self, host: str) -> None:
+        """Wait for the first look-up of a name, so that it does not use up the time of a caller that gives up soon."""
+        await has_addresses(self._names, host, LOOKUP_TIMEOUT_S)

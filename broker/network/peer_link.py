@@ -1,57 +1,51 @@
-"""One TCP connection to another node: its login, its requests, and the API versions that the other node supports.
-
-Each connection requests the versions first (ApiVersions). A caller names the newest version that it supports, and the
-request is sent in the newest version that both nodes support. Nodes of different releases can therefore form one
-cluster. If there is no common version, the request fails, and an error is logged once for each connection.
-
-The first releases of Millstream did not support ApiVersions between nodes and close the connection. Their versions are
-known (`_FIRST_RELEASES`).
-"""
+"""One TCP connection to another node: its login, its requests, and how long it has been silent."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
+import math
 from collections import deque
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, cast
 
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices
 from millstream.broker.network.login_settings import login_step
+from millstream.broker.network.peer_versions import NoCommonVersion, PeerVersions
+from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.broker.security import ClientExchange, next_login_request
 from millstream.protocol import Request, Response, decoder, encoder, sliced_decoder
-from millstream.protocol.api_keys import FIRST_PRIVATE_KEY, ApiKey, PrivateApiKey
+from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.errors import ProtocolError
 from millstream.protocol.framing import FrameSplitter, frame
 from millstream.protocol.headers import RequestHeader, decode_response_header, encode_request_header
-from millstream.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
+from millstream.protocol.messages.api_versions import ApiVersionsRequest
+from millstream.protocol.messages.fetch import FetchRequest
 from millstream.protocol.messages.sasl import SaslAuthenticateResponse
 
-logger = logging.getLogger(__name__)
-
-# The version of ApiVersions that nodes send: the first whose response includes features with a lowest level of 0.
-API_VERSIONS_VERSION = 4
-
-Range = tuple[int, int]
-
-# The API versions of Millstream's first releases. They are assumed for any node that does not answer ApiVersions.
-_FIRST_RELEASES: Mapping[int, Range] = {
-    PrivateApiKey.RAFT_MESSAGES: (0, 0),
-    PrivateApiKey.JOIN_QUORUM: (0, 0),
-    PrivateApiKey.FORWARD: (0, 0),
-    ApiKey.BROKER_REGISTRATION: (0, 4),
-    ApiKey.BROKER_HEARTBEAT: (0, 2),
-    ApiKey.ALTER_PARTITION: (2, 3),
-    ApiKey.ALLOCATE_PRODUCER_IDS: (0, 0),
-}
+Address = tuple[str, int]
 
 FRAME_BYTES_MAX = 256 * 1024 * 1024
 IN_FLIGHT_MAX = 10_000
 # The limit for sent bytes that the other node has not read yet. Above it, requests fail and one-way messages are
 # dropped.
 UNSENT_BYTES_MAX = 64 * 1024 * 1024
+# The slowest link that is not taken for a lost one. A proxy hides how much of a large request has arrived.
+BYTES_PER_S_MIN = 25_000
+# The kernel ends a connection if the other host acknowledges nothing for this time. That also covers requests whose
+# responses are not due yet.
+UNACKNOWLEDGED_S_MAX = 6
+# A step of a login may take this long, for example to ask an identity provider.
+LOGIN_STEP_S = 10.0
+
+_WORKING_S: Mapping[int, float] = {
+    PrivateApiKey.RAFT_MESSAGES: 0.0,
+    ApiKey.API_VERSIONS: 0.0,
+    ApiKey.SASL_HANDSHAKE: 0.0,
+    ApiKey.SASL_AUTHENTICATE: LOGIN_STEP_S,
+}
 
 
 class PeerUnreachable(Exception):
@@ -68,25 +62,35 @@ class _Expected:
     response_type: type[Response] | None
     future: asyncio.Future[Response] | None
     slices: Slices | None
+    sent_s: float
+    # How long a working connection may be silent before this response.
+    due_s: float
+    timeout_s: float
 
 
 class PeerLink(asyncio.Protocol):
     """One TCP connection. A `PeerConnection` creates a new one after each failure."""
 
-    def __init__(self, client_id: str, loop: asyncio.AbstractEventLoop, on_ended: Callable[[PeerLink], None]) -> None:
-        self._on_ended = on_ended
+    def __init__(self, address: Address, client_id: str, loop: asyncio.AbstractEventLoop) -> None:
+        self.address = address
+        self.on_ended: Callable[[PeerLink], None] = lambda link: None
         self._client_id = client_id
         self._loop = loop
         self._transport: asyncio.Transport | None = None
         self._frames = FrameSplitter(FRAME_BYTES_MAX)
         self._correlation_id = 0
         self._in_flight: deque[_Expected] = deque()
-        self._reason = "the connection was closed by the other side"
+        self.end_reason = "the connection was closed by the other side"
         self.ended: asyncio.Future[None] = loop.create_future()
         # The socket address of the other node, once the connection is made.
         self.peer_name: tuple[Any, ...] | None = None
         # None until the other node has answered ApiVersions.
         self.versions: PeerVersions | None = None
+        # The lifetime of the last login. 0 if it never expires.
+        self.login_lifetime_ms = 0
+        self.is_given_up = False
+        # The time that `count_time` has counted, and its value when the last bytes were received.
+        self._now_s = self._received_s = 0.0
 
     @property
     def is_congested(self) -> bool:
@@ -97,29 +101,30 @@ class PeerLink(asyncio.Protocol):
             or transport.get_write_buffer_size() > UNSENT_BYTES_MAX
         )
 
-    async def log_in(self, login: ClientExchange) -> int:
-        """Log in to the other node, and return the lifetime of the login in ms, or 0 if it never expires.
-
-        Raises LoginFailed or PeerUnreachable."""
+    async def log_in(self, login: ClientExchange) -> None:
+        """Log in to the other node. Raises LoginFailed or PeerUnreachable."""
         response: Response | None = None
         request = next_login_request(login)
         while request is not None:
             response = await self.send(*request)
             request = await login_step(login, next_login_request, login, response)
         assert isinstance(response, SaslAuthenticateResponse)
-        return response.session_lifetime_ms
+        self.login_lifetime_ms = response.session_lifetime_ms
 
     def send(
-        self, request: Request, response_type: type[Response], version: int, slices: Slices | None = None
+        self,
+        request: Request,
+        response_type: type[Response],
+        version: int,
+        slices: Slices | None = None,
+        timeout_s: float = math.inf,
     ) -> asyncio.Future[Response]:
         if self.is_congested:
-            raise PeerUnreachable("too many requests are unanswered" if self._transport else self._reason)
+            raise PeerUnreachable("too many requests are unanswered" if self._transport else self.end_reason)
         future: asyncio.Future[Response] = self._loop.create_future()
         try:
-            self._write(request, version, response_type, future, slices)
+            self._write(request, version, response_type, future, slices, timeout_s)
         except NoCommonVersion as problem:
-            if self.versions is not None and self.versions.is_assumed:
-                self.abort("reconnecting, because the versions of the other node were only assumed")
             raise PeerUnreachable(str(problem)) from None
         return future
 
@@ -128,8 +133,9 @@ class PeerLink(asyncio.Protocol):
 
     def abort(self, reason: str) -> None:
         if self._transport is not None:
-            self._reason = reason
-            self._transport.abort()
+            self.end_reason = reason
+            transport, self._transport = self._transport, None
+            transport.abort()
 
     def _write(
         self,
@@ -138,25 +144,73 @@ class PeerLink(asyncio.Protocol):
         response_type: type[Response] | None,
         future: asyncio.Future[Response] | None,
         slices: Slices | None = None,
+        timeout_s: float = math.inf,
     ) -> None:
         key = request.__schema__.api
         assert key is not None and self._transport is not None
         if self.versions is not None:
             version = self.versions.common(key, request.__schema__.versions[0], version)
         self._correlation_id = self._correlation_id + 1 & 0x7FFF_FFFF
-        self._in_flight.append(_Expected(self._correlation_id, key, version, response_type, future, slices))
         body = bytearray()
         encoder(type(request), version)(request, body)
         header = encode_request_header(RequestHeader(key, version, self._correlation_id, self._client_id))
+        due_s = _working_s(request, key, timeout_s) + len(body) // BYTES_PER_S_MIN
+        self._in_flight.append(
+            _Expected(self._correlation_id, key, version, response_type, future, slices, self._now_s, due_s, timeout_s)
+        )
         self._transport.write(frame(header, body))
+
+    # --- progress, for peer_watch.py -----------------------------------------------------------------------------
+
+    def count_time(self, passed_s: float) -> None:
+        self._now_s += passed_s
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._in_flight
+
+    @property
+    def silent_s(self) -> float:
+        return self._now_s - self._received_s
+
+    @property
+    def overdue_s(self) -> float:
+        """How much longer the connection has been silent than its oldest request explains."""
+        return self._waited_s(self._in_flight[0]) - self._in_flight[0].due_s if self._in_flight else 0.0
+
+    def exceeded_timeout_s(self) -> float | None:
+        """The timeout of a request whose caller has waited that long without any progress, if there is one."""
+        for expected in self._in_flight:
+            is_awaited = expected.future is not None and not expected.future.done()
+            if is_awaited and self._waited_s(expected) >= expected.timeout_s:
+                return expected.timeout_s
+        return None
+
+    def ping(self) -> None:
+        """Send a request that every listener answers at once."""
+        if not self.is_congested:
+            with suppress(NoCommonVersion):
+                self.post(ApiVersionsRequest(), 0)
+
+    def give_up(self, reason: str) -> None:
+        """Like `abort`, for a connection that seems lost."""
+        self.is_given_up = True
+        self.abort(reason)
+
+    def _waited_s(self, expected: _Expected) -> float:
+        return self._now_s - max(expected.sent_s, self._received_s)
 
     # --- called by the transport ---------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
         self.peer_name = transport.get_extra_info("peername")
+        if (connected := transport.get_extra_info("socket")) is not None:
+            keep_alive(connected, UNACKNOWLEDGED_S_MAX)
+            limit_retransmissions(connected, UNACKNOWLEDGED_S_MAX)
 
     def data_received(self, data: bytes) -> None:
+        self._received_s = self._now_s
         try:
             for body in self._frames.feed(data):
                 self._response_received(body)
@@ -199,73 +253,17 @@ class PeerLink(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
         if error is not None:
-            self._reason = str(error)
+            self.end_reason = str(error) or self.end_reason
         in_flight, self._in_flight = self._in_flight, deque()
         for expected in in_flight:
             if expected.future is not None and not expected.future.done():
-                expected.future.set_exception(PeerUnreachable(self._reason))
+                expected.future.set_exception(PeerUnreachable(self.end_reason))
         self.ended.set_result(None)
-        self._on_ended(self)
+        self.on_ended(self)
 
 
-class NoCommonVersion(Exception):
-    """No version of an API is supported by both nodes. The message says which node to upgrade."""
-
-
-@dataclass(slots=True)
-class PeerVersions:
-    """Inclusive version ranges by API key and by feature. `features` is None if the node does not report them."""
-
-    node: str
-    ranges: Mapping[int, Range]
-    features: Mapping[str, Range] | None = None
-    _logged: set[int] = field(default_factory=set)
-
-    @property
-    def is_assumed(self) -> bool:
-        """Whether the node did not answer ApiVersions. `ranges` then has those of Millstream's first releases."""
-        return self.features is None
-
-    @classmethod
-    def from_response(cls, node: str, response: ApiVersionsResponse) -> PeerVersions:
-        return cls(
-            node,
-            {api.api_key: (api.min_version, api.max_version) for api in response.api_keys},
-            {each.name: (each.min_version, each.max_version) for each in response.supported_features},
-        )
-
-    @classmethod
-    def assumed(cls, node: str) -> PeerVersions:
-        """Return the API versions of the first releases, for an old node that disconnects when it gets ApiVersions."""
-        return cls(node, _FIRST_RELEASES)
-
-    def common(self, key: int, oldest: int, newest: int) -> int:
-        """The newest version that both nodes support. This node supports `oldest` to `newest`.
-
-        Raises NoCommonVersion, and logs it the first time."""
-        low, high = self.ranges.get(key, (0, -1))
-        version = min(newest, high)
-        if version < max(low, oldest):
-            raise self._refusal(key, oldest, newest)
-        return version
-
-    def _refusal(self, key: int, oldest: int, newest: int) -> NoCommonVersion:
-        low, high = self.ranges.get(key, (0, -1))
-        theirs = f"only supports versions {low} to {high} of" if high >= 0 else "does not support"
-        outdated = "this node" if low > newest else self.node
-        problem = (
-            f"{self.node} {theirs} {_name(key)}, and this node supports versions {oldest} to {newest}: "
-            f"upgrade {outdated} first"
-        )
-        if key not in self._logged:
-            self._logged.add(key)
-            logger.error("%s", problem)
-        return NoCommonVersion(problem)
-
-
-def api_versions_request() -> ApiVersionsRequest:
-    return ApiVersionsRequest(client_software_name="millstream", client_software_version="node")
-
-
-def _name(key: int) -> str:
-    return (PrivateApiKey if key >= FIRST_PRIVATE_KEY else ApiKey)(key).name
+def _working_s(request: Request, key: int, timeout_s: float) -> float:
+    """How long a healthy node may keep a request. Most wait for disks or other nodes, up to their timeout."""
+    if type(request) is FetchRequest and request.replica_state.replica_id >= 0:
+        return request.max_wait_ms / 1000
+    return _WORKING_S.get(key, timeout_s)

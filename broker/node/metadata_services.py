@@ -9,7 +9,7 @@ import base64
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 
 from millstream.broker.cluster import (
     BrokerLifecycle,
@@ -38,10 +38,11 @@ from millstream.broker.handler_support import Services
 from millstream.broker.handlers import serve_here
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata_log import MemberAddresses, RaftQuorum, RaftTransport, uuid_text
-from millstream.broker.network import Address, PeerConnection, PeerConnector
+from millstream.broker.network import Address, PeerConnection, PeerConnector, PeerWatch
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.partition import ReplicaFiles
+from millstream.broker.platform.host_names import HostNames
 from millstream.broker.request import ANONYMOUS
 from millstream.protocol import Request, Response
 
@@ -87,9 +88,16 @@ class MetadataServices:
         # Listeners for metadata requests of other nodes.
         self.listeners = metadata_listeners(config)
         self.incarnation_id = core.platform.rng.randbytes(16)
-        jitter = core.platform.rng.random
-        self._connector = PeerConnector(core.loop, jitter=jitter, security=security.security_of_controllers)
-        self._broker_connector = PeerConnector(core.loop, jitter=jitter, security=security.security_of_brokers)
+        new_connector = partial(
+            PeerConnector,
+            core.loop,
+            jitter=core.platform.rng.random,
+            cluster_id=lambda: identity.cluster_id,
+            names=HostNames(core.platform.look_up, core.loop.time),
+            watch=PeerWatch(core.loop),
+        )
+        self._connector = new_connector(security=security.security_of_controllers)
+        self._broker_connector = new_connector(security=security.security_of_brokers)
         senders = ControllerSenders(
             controllers=self._controller_addresses,
             reached=self._connector.reached,
@@ -289,7 +297,7 @@ class MetadataServices:
         """A connection to the inter-broker listener of another node."""
         listener = self._config.inter_broker_listener_name or ""
         return self._broker_connector.connection(
-            lambda: self._publisher.image.endpoint(node_id, listener), client_id=client_id
+            lambda: self._publisher.image.endpoint(node_id, listener), client_id=client_id, node_id=node_id
         )
 
     # --- addresses -----------------------------------------------------------------------------------------------

@@ -48,6 +48,7 @@ from millstream.broker.node.newer_formats import refuse_newer_entries, refuse_ne
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.security import NodeSecurity
 from millstream.broker.platform.disk_reserve import RESERVE_FILE, DiskReserve
+from millstream.broker.platform.host_names import HostNames
 from millstream.broker.platform.platform import Platform
 from millstream.broker.platform.trial_filesystem import TrialFilesystem
 from millstream.wal import Filesystem, StorageError, is_journal_leftover, remove_own_files
@@ -199,7 +200,8 @@ def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
 
 async def _find_cluster(found: DataDirectory, config: BrokerConfig, platform: Platform, security: NodeSecurity) -> None:
     loop = asyncio.get_running_loop()
-    connector = PeerConnector(loop, jitter=platform.rng.random, security=security.security_of_controllers)
+    names = HostNames(platform.look_up, loop.time)
+    connector = PeerConnector(loop, names=names, jitter=platform.rng.random, security=security.security_of_controllers)
     voters = member_addresses(config)
     servers = [(server.host, server.port) for server in config.controller_quorum_bootstrap_servers]
     others = [*(address for node_id, address in voters.items() if node_id != config.node_id), *servers]

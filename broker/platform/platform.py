@@ -14,6 +14,7 @@ from typing import Any, Protocol
 from millstream.broker.platform.clock import Clock, SystemClock, read_uptime_ms
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX
+from millstream.broker.platform.host_names import LookUp, look_up
 from millstream.wal import Filesystem, OsFilesystem
 
 KERNELS_BOOT_ID = "/proc/sys/kernel/random/boot_id"
@@ -101,6 +102,7 @@ class Platform:
     rng: random.Random = field(default_factory=random.SystemRandom)
     lock_directory: Callable[[str], Lock] = DirectoryLock
     new_worker: Callable[[str], Worker] = WorkerThread
+    look_up: LookUp = look_up
     working_ms: Callable[[], int] = SystemClock().monotonic_ms
     # A random id of the running kernel. Empty if the system has none.
     read_boot_id: Callable[[], str] = read_boot_id

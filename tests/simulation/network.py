@@ -11,6 +11,7 @@ import asyncio
 import errno
 import os
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any
 
 from simulation.endpoint import Endpoint
@@ -47,6 +48,9 @@ class SimulatedServer:
     def getsockname(self) -> tuple[str, int]:
         return self.process.machine.name, self.port
 
+    def setsockopt(self, level: int, option: int, value: int) -> None:
+        """Options have no effect, as behind a proxy."""
+
     async def start_serving(self) -> None:
         self.is_serving = True
 
@@ -63,6 +67,9 @@ class Network:
         self.world = world
         self.rng = world.rng
         self.machines: dict[str, SimulatedMachine] = {}
+        # The machines to which a name leads, if not to the machine of that name. Without any, its look-up fails.
+        self.names: dict[str, list[str]] = {}
+        self.lookup_delays_s: dict[str, float] = {}
         self.slowness = 1.0
         self.split_probability = 0.02
         self.backs_off = False
@@ -179,6 +186,23 @@ class Network:
         return self._last_port
 
     # --- connecting ---
+
+    def look_up(self, host: str) -> Future[list[str]]:
+        """As `Platform.look_up`. The address of a machine is its name."""
+        found: Future[list[str]] = Future()
+        found.set_running_or_notify_cancel()
+
+        def answer() -> None:
+            if addresses := self.names.get(host, [host]):
+                found.set_result(addresses)
+            else:
+                found.set_exception(OSError("Temporary failure in name resolution"))
+
+        if host in self.lookup_delays_s:
+            self.world.after(self.lookup_delays_s[host], answer)
+        else:
+            answer()
+        return found
 
     async def connect(
         self, process: Process, factory: Callable[[], asyncio.BaseProtocol], host: str, port: int

@@ -147,6 +147,7 @@ class SimulatedBroker:
                 lock_directory=lambda directory: _NoLock(),
                 reserve_bytes_max=0,
                 new_worker=lambda name: SimulatedWorker(process.loop),
+                look_up=process.world.network.look_up,
                 working_ms=WorkingClock(process.rng).now_ms,
                 open_object_store=partial(open_object_store, process),
                 read_boot_id=lambda: str(machine.boot),

@@ -104,7 +104,7 @@ class ForNodes(Expiring):
         apis = super().apis()
         versions = [ApiVersion(api_key=key, min_version=0, max_version=api.max_version) for key, api in apis.items()]
         old = apis[ApiKey.API_VERSIONS]
-        return {**apis, old.key: replace(old, handle=lambda *_: ApiVersionsResponse(api_keys=versions))}
+        return {**apis, old.key: replace(old, max_version=4, handle=lambda *_: ApiVersionsResponse(api_keys=versions))}
 
 
 class OnThread(PlainServer):

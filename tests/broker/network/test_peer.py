@@ -11,7 +11,7 @@ import pytest
 from support.processes.ports import free_ports
 
 from millstream.broker.event_loop.slices import Slices
-from millstream.broker.network import PeerConnection, PeerUnreachable
+from millstream.broker.network import PeerConnection, PeerRefused, PeerUnreachable
 from millstream.protocol import ErrorCode, encode
 from millstream.protocol.api_keys import ApiKey, PrivateApiKey
 from millstream.protocol.framing import frame
@@ -24,7 +24,6 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseTopics,
 )
 from millstream.protocol.messages.controller import BrokerHeartbeatRequest, BrokerHeartbeatResponse
-from millstream.protocol.messages.fetch import FetchRequest, FetchResponse
 from millstream.protocol.messages.internal import RaftMessagesRequest
 
 VERSION = 1
@@ -125,7 +124,7 @@ class Nodes:
             loop=asyncio.get_running_loop(),
             on_closed=self._count,
             connect_timeout_s=LONG_MS / 1000,
-            api_versions_timeout_s=LONG_MS / 1000,
+            handshake_timeout_s=LONG_MS / 1000,
             jitter=lambda: 0.0,
         )
 
@@ -242,7 +241,7 @@ def test_each_request_tries_to_connect_when_the_node_is_unreachable() -> None:
     async def scenario(nodes: Nodes) -> None:
         await nodes.other.stop()
         for _ in range(2):
-            with pytest.raises(PeerUnreachable):
+            with pytest.raises(PeerRefused):
                 await nodes.request()
         assert nodes.closed == 0, "no connection was open"
         await nodes.other.start()
@@ -317,21 +316,20 @@ def test_request_fails_and_one_error_is_logged_when_there_is_no_common_version(
         assert not nodes.peer.post(RaftMessagesRequest(), version=0)
 
     run_scenario(scenario)
-    logged = [record.getMessage() for record in caplog.records if record.name == "millstream.broker.network.peer_link"]
+    logged = [
+        record.getMessage() for record in caplog.records if record.name == "millstream.broker.network.peer_versions"
+    ]
     assert len(logged) == 2
     assert logged[0].endswith("this node supports versions 0 to 1: upgrade this node first")
     assert "does not support RAFT_MESSAGES, and this node supports versions 0 to 0: upgrade 127.0.0.1:" in logged[1]
 
 
-def test_versions_of_the_first_releases_are_assumed_when_the_node_does_not_support_api_versions() -> None:
+def test_limit_of_connections_is_named_when_the_node_closes_new_connections() -> None:
     async def scenario(nodes: Nodes) -> None:
         nodes.other.supports = None
-        pending = nodes.request()
-        await nodes.other.wait_for(1)
-        assert nodes.other.connections == 3
-        assert nodes.peer.versions is not None and nodes.peer.versions.is_assumed
-        nodes.other.answer(0)
-        assert (await pending).error_code == 0
+        with pytest.raises(PeerUnreachable, match="limit of connections") as raised:
+            await nodes.request()
+        assert not isinstance(raised.value, PeerRefused)
 
     run_scenario(scenario)
 
@@ -342,21 +340,7 @@ def test_api_versions_is_repeated_when_the_connection_ends_before_the_response()
         nodes.other.supports_next = SUPPORTED
         await nodes.peer.connect()
         assert nodes.other.connections == 2
-        assert nodes.peer.versions is not None and not nodes.peer.versions.is_assumed
-
-    run_scenario(scenario)
-
-
-def test_connection_is_reopened_when_an_assumed_version_does_not_suffice() -> None:
-    async def scenario(nodes: Nodes) -> None:
-        nodes.other.supports = None
-        await nodes.peer.connect()
-        nodes.other.supports = SUPPORTED
-        with pytest.raises(PeerUnreachable, match="does not support FETCH"):
-            await nodes.peer.send(FetchRequest(), FetchResponse, version=17, timeout_ms=LONG_MS)
-        await nodes.peer.wait_closed()
-        await nodes.peer.connect()
-        assert nodes.peer.versions is not None and not nodes.peer.versions.is_assumed
+        assert nodes.peer.versions is not None
 
     run_scenario(scenario)
 
@@ -365,7 +349,7 @@ def test_connect_fails_when_api_versions_is_not_answered_or_refused() -> None:
     async def scenario(nodes: Nodes) -> None:
         address = ("127.0.0.1", nodes.other.port)
         impatient = PeerConnection(
-            lambda: address, client_id="test", loop=asyncio.get_running_loop(), api_versions_timeout_s=0.01
+            lambda: address, client_id="test", loop=asyncio.get_running_loop(), handshake_timeout_s=0.01
         )
         nodes.other.is_silent = True
         with pytest.raises(PeerUnreachable, match="does not answer ApiVersions"):
