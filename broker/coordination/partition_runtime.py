@@ -27,9 +27,10 @@ from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
 from millstream.broker.coordination.decision import NO_TRANSACTION, Decision, Reply, TimerKey, TransactionalProducer
+from millstream.broker.coordination.live_records import LiveRecords
 from millstream.broker.coordination.records import LoadableLog, batches, load
 from millstream.broker.coordination.timers import Timers
-from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.log import AppendOrigin, AppendResult
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -51,6 +52,12 @@ class Shard(Protocol[R]):
     def encode(self, record: R) -> tuple[bytes, bytes | None]: ...
     def decode(self, key: bytes, value: bytes | None) -> R | None:
         """Decode a log record. Returns None if this coordinator does not know the record type."""
+        ...
+
+    def base_key(self, key: bytes) -> bytes | None:
+        """None if a record with this key replaces the earlier ones. Loading skips replaced records.
+
+        If the record only has changes: the key of the record that it changes. It is needed until that is replaced."""
         ...
 
     def replay(self, record: R, offset: int, producer: TransactionalProducer) -> None:
@@ -155,18 +162,19 @@ class PartitionRuntime(Generic[S, R]):
             self._fail(code)
             return
         # Load in short slices, so that the node keeps serving its clients while it loads many partitions.
-        self._loading = self._slices.start(load(self.partition.log, self._appended_end, self))
+        self._loading = self._slices.start(self._load())
         self._loading.add_done_callback(self._loaded)
 
-    def replay_record(self, key: bytes, value: bytes | None, offset: int, producer: TransactionalProducer) -> None:
-        """Apply a record from the log during loading."""
-        record = self.shard.decode(key, value)
-        if record is not None:
-            self.shard.replay(record, offset, producer)
-
-    def replay_marker(self, producer: TransactionalProducer, control_type: ControlType) -> None:
-        """Apply a transaction marker from the log during loading."""
-        self.shard.replay_marker(producer, control_type)
+    def _load(self) -> Steps[int]:
+        """Replay the records that the state depends on. Returns the number of all records."""
+        live = LiveRecords(self.shard.base_key)
+        count = yield from load(self.partition.log, self._appended_end, live)
+        for key, value, offset, producer in live.take():
+            record = self.shard.decode(key, value)
+            if record is not None:
+                self.shard.replay(record, offset, producer)
+            yield
+        return count
 
     def _loaded(self, task: asyncio.Future[int]) -> None:
         if self.state is State.CLOSED:

@@ -10,11 +10,13 @@ from millstream.broker.coordination.decision import NO_TRANSACTION, Transactiona
 from millstream.broker.event_loop.slices import Steps
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
+    CONTROL_BIT,
+    TRANSACTIONAL_BIT,
+    BatchHeader,
     Compression,
     ControlType,
     Record,
     build_batch,
-    iterate_batches,
     iterate_checked_batches,
     read_control_type,
     read_records,
@@ -23,8 +25,8 @@ from millstream.protocol.records import (
 logger = logging.getLogger(__name__)
 
 LOAD_BYTES_MAX = 1024 * 1024
-# How many checksums of batches one step verifies.
-VERIFIED_AT_ONCE = 100
+# How many batches, and how many records, one step of loading reads at most.
+READ_AT_ONCE = 50
 # The largest decompressed size of a batch that loading accepts. Coordinators write batches below the topic's
 # max.message.bytes, which is far below this limit.
 DECOMPRESSED_BYTES_MAX = 128 * 1024 * 1024
@@ -57,49 +59,50 @@ class LoadableLog(Protocol):
 
 
 def load(log: LoadableLog, end_offset: int, target: ReplayTarget) -> Steps[int]:
-    """Replay all records below `end_offset`, one in each step. Returns their number. Raises KafkaError."""
+    """Pass all records below `end_offset` to `target`. Returns their number.
+
+    Raises KafkaError. A damaged batch is reported to the log, and a later load succeeds once it is repaired."""
     offset = log.log_start_offset
     count = 0
+    in_transaction: set[int] = set()
     while offset < end_offset:
         chunk = log.read(offset, max_bytes=LOAD_BYTES_MAX, max_offset=end_offset, at_least_one_batch=True).records
         assert len(chunk), f"the log has a gap: no batch at offset {offset}, but its end offset is {end_offset}"
-        yield from _verify(log, chunk, offset)
-        next_offset, replayed = yield from replay_batches(chunk, offset, target)
+        try:
+            next_offset, replayed = yield from replay_batches(chunk, offset, target, in_transaction)
+        except KafkaError:
+            log.suspect(offset)
+            raise
         assert next_offset > offset, f"the batch at offset {offset} ends at offset {next_offset}"
         offset = next_offset
         count += replayed
     return count
 
 
-def _verify(log: LoadableLog, chunk: bytes | memoryview, offset: int) -> Steps[None]:
-    """Verify the checksums of the batches in `chunk`, so that no damaged batch is replayed.
+def replay_batches(
+    chunk: bytes | memoryview, offset: int, target: ReplayTarget, in_transaction: set[int]
+) -> Steps[tuple[int, int]]:
+    """Replay the records of `chunk`, starting at `offset`. Returns the next offset and the number of records.
 
-    A bad checksum fails the load and is reported to the log. A later load succeeds once the segment is repaired."""
-    try:
-        for count, _ in enumerate(iterate_checked_batches(memoryview(chunk)), 1):
-            if count % VERIFIED_AT_ONCE == 0:
-                yield
-    except KafkaError:
-        log.suspect(offset)
-        raise
-
-
-def replay_batches(chunk: bytes | memoryview, offset: int, target: ReplayTarget) -> Steps[tuple[int, int]]:
-    """Replay the records of `chunk`, starting at `offset`. Returns the next offset and the number of records."""
+    `in_transaction` has the ids of the producers with records since their last marker, and is kept current."""
     count = 0
     next_offset = offset
-    for position, header in iterate_batches(chunk):
-        # One step per batch, too: a compacted log may have thousands of empty batches in a row.
-        yield
-        next_offset = header.next_offset
-        producer = NO_TRANSACTION
-        if header.is_transactional:
-            producer = TransactionalProducer(header.producer_id, header.producer_epoch)
-        if not header.record_count:
-            continue  # Compaction removed the records, and kept the batch for its producer's epoch.
-        if header.is_control:
+    for number, (position, fields) in enumerate(iterate_checked_batches(memoryview(chunk))):
+        if not number % READ_AT_ONCE:
+            yield
+        base_offset, _, _, _, _, attributes, last_offset_delta, _, _, producer_id, epoch, _, record_count = fields
+        next_offset = base_offset + last_offset_delta + 1
+        # Compaction keeps empty batches for the epochs of producers, and markers for a day longer than their records.
+        if not record_count or (attributes & CONTROL_BIT and producer_id not in in_transaction):
+            continue
+        header, producer = tuple.__new__(BatchHeader, fields), NO_TRANSACTION
+        if attributes & TRANSACTIONAL_BIT:
+            producer = TransactionalProducer(producer_id, epoch)
+            in_transaction.add(producer_id)
+        if attributes & CONTROL_BIT:
             control_type = read_control_type(chunk, position, header)
             if control_type in (ControlType.COMMIT, ControlType.ABORT):
+                in_transaction.remove(producer_id)
                 target.replay_marker(producer, control_type)
             continue
         for record in read_records(chunk, position, header, decompressed_bytes_max=DECOMPRESSED_BYTES_MAX):
@@ -110,7 +113,8 @@ def replay_batches(chunk: bytes | memoryview, offset: int, target: ReplayTarget)
                 continue
             target.replay_record(record.key, record.value, record.offset, producer)
             count += 1
-            yield
+            if not count % READ_AT_ONCE:
+                yield
     return next_offset, count
 
 

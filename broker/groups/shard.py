@@ -75,6 +75,9 @@ class GroupShard:
     def decode(self, key: bytes, value: bytes | None) -> GroupLogRecord | None:
         return decode_record(key, value)
 
+    def base_key(self, key: bytes) -> bytes | None:
+        return None
+
     def replay(self, record: GroupLogRecord, offset: int, producer: TransactionalProducer) -> None:
         if isinstance(record, OffsetRecord):
             if record.value is not None and record.group_id not in self.groups:

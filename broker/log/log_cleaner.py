@@ -13,7 +13,7 @@ repeated until the next start. If the cleaned segments cannot be put in place, t
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 
 from millstream.broker.log.compaction import Compaction
@@ -30,6 +30,8 @@ logger = logging.getLogger(__name__)
 
 # The shortest time before a failed compaction is repeated.
 RETRY_MS = 60_000
+# `roll_outgrown` leaves smaller segments alone: a compaction costs several syncs, and they load quickly.
+OUTGROWN_BYTES_MIN = 512 * 1024
 
 
 class LogCleaner:
@@ -48,6 +50,19 @@ class LogCleaner:
         self._running: Compaction | None = None
         # The log that is being repaired. It is not compacted meanwhile, because both use the same temporary file names.
         self.repairing: PartitionLog | None = None
+
+    def roll_outgrown(self, topics: Container[str]) -> None:
+        """Close each active segment of these topics that is larger than the rest of its log, so that it is compacted.
+
+        Coordinators read their whole log before they serve. This keeps it at about twice its compacted size."""
+        for log in list(self._logs.logs.values()):
+            if log.topic not in topics or not log.config.compact or log.failure:
+                continue
+            if log.active.size_bytes >= max(OUTGROWN_BYTES_MIN, log.size_bytes - log.active.size_bytes):
+                try:
+                    log.roll()
+                except StorageError as error:
+                    logger.error("cannot begin a new segment of %s: %s", log, error)
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
         """Returns the log with the largest share of uncompacted bytes among those that are due."""

@@ -26,6 +26,7 @@ from millstream.broker.log import (
     PartitionLog,
     remove_paths,
 )
+from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import Clock, ExpiryClock
 from millstream.broker.platform.descriptors import DescriptorWatch
@@ -267,6 +268,9 @@ class Housekeeping:
     async def _compact(self) -> None:
         """Compact all logs that are due, the dirtiest first."""
         async with self._compaction_lock:
+            # Without flush=commit, the restore of a backup needs the recent history of transactions.
+            is_durable = self._config().flush == "commit"
+            self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE) if is_durable else (CONSUMER_OFFSETS,))
             # Only synced segments can be compacted.
             await self._sync_now(self._cleaner.waiting_for_checkpoint(self._clock.now_ms(), self._high_watermark_of))
             while (work := self._cleaner.choose(self._clock.now_ms(), self._high_watermark_of)) is not None:

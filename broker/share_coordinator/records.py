@@ -24,6 +24,8 @@ from millstream.protocol.versioned import VERSION_BYTES, decode_versioned, encod
 BATCHES_PER_STEP = 100
 # The start offset of a group that has not read from the partition yet. share.auto.offset.reset decides where it begins.
 NO_START_OFFSET = -1
+# Keys begin with their type. The rest is the same for both types.
+_SNAPSHOT_TYPE, _UPDATE_TYPE = b"\0\0", b"\0\1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -169,6 +171,11 @@ def decode_record(key: bytes, value: bytes | None) -> ShareRecord | None:
         batches=decoded_batches(snapshot.state_batches),
     )
     return ShareSnapshot(partition, state)
+
+
+def snapshot_key_of_update(key: bytes) -> bytes | None:
+    """The key of the snapshot that an update changes. None if `key` is not that of an update."""
+    return _SNAPSHOT_TYPE + key[len(_UPDATE_TYPE) :] if key.startswith(_UPDATE_TYPE) else None
 
 
 def encoded_batches(batches: Iterable[StateBatch]) -> list[share_group_state.StateBatch]:

@@ -30,6 +30,7 @@ from millstream.broker.share_coordinator.records import (
     encode_in_slices,
     encode_record,
     encoded_batches,
+    snapshot_key_of_update,
 )
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, StateBatches, merge
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -52,6 +53,10 @@ DEAD_LETTERS_INTERVAL_MS = 30_000
 # A share partition gets a new snapshot when the log has grown by this many records per share partition since its last
 # one. The old part of the log can then be pruned.
 LOG_GROWTH_MAX = 2
+# Loading reads the whole log, so a busy one is pruned before the interval is over: after this many writes, and some more
+# for each share partition, which may need a new snapshot.
+WRITES_PER_PRUNING = 20_000
+WRITES_PER_REPEATED_SNAPSHOT = 20
 # The snapshot of a state with more batches than this is a "long snapshot", which is encoded in slices.
 BATCHES_AT_ONCE_MAX = 1000
 
@@ -104,6 +109,7 @@ class ShareStateShard:
         self._run_later = run_later
         self._stored: dict[SharePartitionId, _Stored] = {}
         self._next_offset = 0
+        self._writes_since_pruning = 0
 
     # --- records -------------------------------------------------------------------------------------------------
 
@@ -112,6 +118,9 @@ class ShareStateShard:
 
     def decode(self, key: bytes, value: bytes | None) -> ShareRecord | None:
         return decode_record(key, value)
+
+    def base_key(self, key: bytes) -> bytes | None:
+        return snapshot_key_of_update(key)
 
     def replay(self, record: ShareRecord, offset: int, producer: TransactionalProducer) -> None:
         self._next_offset = offset + 1
@@ -173,6 +182,7 @@ class ShareStateShard:
             return
         assert key == _PRUNING_TIMER, key
         decision.schedule(key, self._config.share_coordinator_state_topic_prune_interval_ms)
+        self._writes_since_pruning = 0
         self._repeat_old_snapshots(decision)
         self._prune()
 
@@ -304,6 +314,10 @@ class ShareStateShard:
             decision.now_ms,
         )
         decision.records.append(change)
+        self._writes_since_pruning += 1
+        if self._writes_since_pruning >= WRITES_PER_PRUNING + WRITES_PER_REPEATED_SNAPSHOT * len(self._stored):
+            self._writes_since_pruning = 0
+            decision.schedule(_PRUNING_TIMER, 0)
         return PartitionResult(partition=partition.index)
 
     def delete(

@@ -80,6 +80,9 @@ class TransactionShard:
     def decode(self, key: bytes, value: bytes | None) -> TransactionRecord | None:
         return decode_record(key, value)
 
+    def base_key(self, key: bytes) -> bytes | None:
+        return None
+
     def replay(self, record: TransactionRecord, offset: int, producer: TransactionalProducer) -> None:
         before = self.transactions.get(record.transactional_id)
         self.open_partition_count -= 0 if before is None else len(before.partitions)

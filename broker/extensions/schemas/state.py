@@ -95,6 +95,10 @@ class RegistryState:
     def decode(self, key: bytes, value: bytes | None) -> RegistryRecord | None:
         return records.decode(key, value)
 
+    def base_key(self, key: bytes) -> bytes | None:
+        """A key that no record has, so that all are replayed: the id of a deleted schema must not be used again."""
+        return b""
+
     def replay(self, record: RegistryRecord, offset: int, producer: TransactionalProducer) -> None:
         self.revision += 1
         try:

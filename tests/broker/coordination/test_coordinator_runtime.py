@@ -47,6 +47,9 @@ class Names:
             return None
         return key.decode() if value is not None else key.decode().upper()
 
+    def base_key(self, key: bytes) -> bytes | None:
+        return None
+
     def replay(self, record: str, offset: int, producer: TransactionalProducer) -> None:
         self.replayed += 1
         self.offsets.append(offset)
@@ -455,7 +458,7 @@ def test_transactional_records_take_effect_with_the_commit_marker(world: World) 
     world.elect(1)
     assert world.names == ["a"]
     assert world.shards[1].pending == world.shards[0].pending == {unfinished: ["c"]}
-    assert world.shards[1].offsets == world.shards[0].offsets == [0, 1, 2]
+    assert (world.shards[0].offsets, world.shards[1].offsets) == ([0, 1, 2], [0, 2]), "loading skips aborted records"
 
 
 def test_end_of_a_transaction_waits_for_the_commit_of_its_marker(world: World) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from support.log.batches import NOW_MS, keyed_batch
 
 from millstream.broker.coordination import TransactionalProducer
-from millstream.broker.coordination.records import replay_batches
+from millstream.broker.coordination.records import READ_AT_ONCE, replay_batches
 from millstream.broker.event_loop.slices import finish
 from millstream.protocol.records import ControlType, empty_batch, end_transaction_marker, read_batch_header, stamp
 
@@ -38,7 +38,7 @@ def marker(offset: int) -> bytes:
 def test_records_of_a_transaction_have_its_producer() -> None:
     data = keyed_batch([(b"k", b"v")], producer_id=7, producer_epoch=2, base_sequence=0, transactional=True)
     replayed = Replayed()
-    assert finish(replay_batches(data + marker(1), 0, replayed)) == (2, 1)
+    assert finish(replay_batches(data + marker(1), 0, replayed, set())) == (2, 1)
     assert replayed.records == [(b"k", 0, PRODUCER)]
     assert replayed.markers == [(PRODUCER, ControlType.COMMIT)]
 
@@ -47,11 +47,12 @@ def test_marker_without_record_is_skipped() -> None:
     """Compaction removes the record, but keeps the last batch of a producer for its epoch."""
     emptied = empty_batch(read_batch_header(marker(0)))
     replayed = Replayed()
-    assert finish(replay_batches(emptied, 0, replayed)) == (1, 0)
+    assert finish(replay_batches(emptied, 0, replayed, {PRODUCER.producer_id})) == (1, 0)
     assert not replayed.markers
 
 
-def test_each_marker_is_a_step_of_its_own() -> None:
+def test_markers_without_records_are_skipped_in_short_steps() -> None:
     """Compaction leaves thousands of them in a row. Other clients are served in between."""
-    data = b"".join(marker(offset) for offset in range(100))
-    assert sum(1 for _ in replay_batches(data, 0, Replayed())) >= 100
+    data, replayed = b"".join(marker(offset) for offset in range(10 * READ_AT_ONCE)), Replayed()
+    assert sum(1 for _ in replay_batches(data, 0, replayed, set())) >= 10
+    assert not replayed.markers

@@ -6,10 +6,11 @@ import asyncio
 import logging
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.log import batch, keyed_batch
 from support.log.batches import NOW_MS
@@ -17,9 +18,11 @@ from support.processes.broker_process import BrokerProcess, StartBroker
 from support.processes.confluent import read_partition
 from support.processes.data_node import data_node
 from support.processes.raw_client import RawClient
+from support.waiting import wait_until
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import AppendOrigin
+from millstream.broker.log.log_cleaner import OUTGROWN_BYTES_MIN
 from millstream.broker.node.housekeeping import LateTransactionWatch
 from millstream.protocol.records import ControlType, end_transaction_marker
 
@@ -81,6 +84,23 @@ def test_compaction_keeps_the_latest_value_of_each_key_at_its_offset(start_broke
     broker.kill()
     broker.start()
     assert {key: value for _, key, value in read_all(broker, "state")} == dict(rounds[-1])
+
+
+def test_replaced_commits_are_compacted_long_before_their_segment_is_full(start_broker):
+    broker = start_broker({"log.cleaner.backoff.ms": "50", "offsets.topic.num.partitions": "1"})
+    create(broker, "orders", {})
+    settings = {"bootstrap.servers": broker.bootstrap, "group.id": "billing"}
+    count = OUTGROWN_BYTES_MIN // 4000 + 1
+
+    with closing(Consumer(settings)) as consumer:
+        for offset in range(1, count + 1):
+            consumer.commit(offsets=[TopicPartition("orders", 0, offset, "x" * 4000)], asynchronous=False)
+
+    wait_until(lambda: "compacted __consumer_offsets-0" in broker.log_text())
+    broker.kill()
+    assert sum(path.stat().st_size for path in segments(broker, "__consumer_offsets")) < OUTGROWN_BYTES_MIN / 10
+    with closing(Consumer(settings | {"bootstrap.servers": broker.start().bootstrap})) as consumer:
+        assert consumer.committed([TopicPartition("orders", 0)], DEADLINE_S)[0].offset == count
 
 
 def test_retention_by_size_deletes_old_segments_and_their_files(start_broker: StartBroker) -> None:

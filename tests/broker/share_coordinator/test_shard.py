@@ -216,6 +216,19 @@ def test_records_before_the_oldest_snapshot_are_deleted(world: StateWorld) -> No
     assert summary.start_offset == 7
 
 
+def test_busy_log_is_pruned_before_the_interval_is_over(world, monkeypatch):
+    monkeypatch.setattr("millstream.broker.share_coordinator.shard.WRITES_PER_PRUNING", 10)
+    world.initialize()
+
+    for offset in range(40):
+        world.write([(offset, offset, 2, 1)])
+        world.loop.advance(10)
+
+    assert world.partition.log.log_start_offset > 20
+    world.fail_over(leader_epoch=1)
+    assert world.stored() == (0, [(0, 39, 2, 1)])
+
+
 class BusyWorld(StateWorld):
     """Each step of long work takes a millisecond, so it needs many slices."""
 
