@@ -49,6 +49,8 @@ class Session:
     client_port: int = 0
     # Callbacks to run when the connection ends, by key. None until the first one is added.
     on_disconnect: dict[Hashable, Callable[[], object]] | None = None
+    # Set by a request that must not go on without its client. Called as soon as the client closes the connection.
+    interrupt: Callable[[], object] | None = None
 
     @property
     def may_use_tokens(self) -> bool:
@@ -126,7 +128,7 @@ class Deferred:
             deliver(response)
 
     def abandon(self) -> None:
-        """Called when the client has disconnected.
+        """Called when the client has disconnected, possibly more than once.
 
         If the request only waits for an event, its subclass releases its resources and resolves with None."""
 

@@ -391,8 +391,10 @@ class ReplicaFetchWait(Deferred):
         self.end()
 
     def abandon(self) -> None:
-        self._timer.cancel()
-        self._session.stop_waiting()
+        if not self.resolved:
+            self._timer.cancel()
+            self._session.stop_waiting()
+            self.resolve(None)
 
 
 class ReplicaSessions:

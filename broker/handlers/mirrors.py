@@ -42,11 +42,11 @@ async def mirrors(services: Services, context: RequestContext, request: MirrorsR
     if task is not None and isinstance(command, ChangeTopics) and command.action == "promote":
         # A promotion turns mirrored topics into ordinary ones. It can wait for a long time and cannot be undone. Cancel
         # it if the client disconnects: an operator who interrupts the command goes on using the source cluster.
-        context.session.when_disconnected(task, task.cancel)
+        context.session.interrupt = task.cancel
     try:
         return MirrorsResponse(result=await services.mirrors(bytes(request.command)))
     finally:
-        context.session.forget_callback(task)
+        context.session.interrupt = None
 
 
 async def mirror_change(

@@ -5,6 +5,9 @@ exception. Consecutive produce requests start at once, in socket order, and wait
 produce requests therefore stay in order, and one group commit covers all of them. On a listener for metadata, the
 requests of other nodes do not wait either (`pipelined_keys`), but those of admin clients do.
 
+A client may close its connection without waiting for responses. As in Kafka, its complete requests are still served.
+Only those that wait for records are abandoned. Until then, the connection counts in all limits.
+
 Limits: a request larger than `frame_bytes_max` closes the connection before it is received. The connection stops
 reading from its socket while
 - `REQUESTS_IN_FLIGHT_MAX` requests are unanswered,
@@ -27,6 +30,7 @@ from typing import Any, Protocol, cast
 from millstream.broker.network.client_quotas import ClientQuotas
 from millstream.broker.network.flow_control import RequestBytes
 from millstream.broker.network.limited_warnings import LimitedWarnings
+from millstream.broker.network.lost_transport import LostTransport
 from millstream.broker.network.partial_frames import FRAME_BYTES_MIN, PartialFrame, describe_invalid_size
 from millstream.broker.network.pending_response import PendingResponse
 from millstream.broker.network.sending import Piece, send, send_encrypted, take_responses
@@ -45,6 +49,8 @@ REQUESTS_IN_FLIGHT_MAX = 1000
 FRAMES_WAITING_MAX = 64
 # A connection stops reading requests while the client has not read this many bytes of responses.
 UNREAD_BYTES_MAX = 4 * 1024 * 1024
+# How long requests are served after their client has closed. Clients wait as long by default (request.timeout.ms).
+LINGER_S_MAX = 30.0
 
 _PRODUCE = b"\0\0"
 # The encoding of a null client id in a request header: the size -1. Other ids are their size, then UTF-8.
@@ -102,7 +108,7 @@ class Connection(asyncio.Protocol):
         # Whether the first frame in `_waiting` waits for a later iteration of the event loop.
         self._is_postponed = False
         self._in_flight: deque[PendingResponse] = deque()
-        # Unfinished work for requests of this connection. It is cancelled when the client disconnects.
+        # Unfinished work for requests of this connection. It is cancelled when the connection ends.
         self._long_work: set[asyncio.Future[Any]] = set()
         self._reading_paused = False
         self._client_reads = True
@@ -114,6 +120,8 @@ class Connection(asyncio.Protocol):
         self._unsent: Sequence[Piece] = ()
         self._draining = False
         self._reads_no_more = False
+        # The timer for `LINGER_S_MAX`. None until the client closes with unanswered requests.
+        self._lingering: asyncio.TimerHandle | None = None
 
     # --- called by the transport -------------------------------------------------------------------------------
 
@@ -137,20 +145,52 @@ class Connection(asyncio.Protocol):
         elif delay_ms := self.listener.creation_delay_ms():
             asyncio.get_running_loop().call_soon(self.mute, delay_ms)
 
+    def eof_received(self) -> bool:
+        """Returns whether the socket stays open, because the client may still read. TLS does not support that."""
+        if self._transport is None or self._is_encrypted or self.is_idle:
+            return False
+        self._linger()
+        return True
+
     def connection_lost(self, error: Exception | None) -> None:
+        if self._transport is None or not self.unanswered_requests:
+            self._end()
+            return
+        self._transport, self._unsent, self._client_reads = LostTransport(self._end), (), True
+        self._linger()
+        self.response_ready()
+
+    def _linger(self) -> None:
+        """The client has closed: serve the requests that it has sent, and then close."""
+        if self._lingering is None:
+            self._lingering = asyncio.get_running_loop().call_later(LINGER_S_MAX, self.abort)
+        self._draining = self._reads_no_more = True
+        self._abandon_waits()
+
+    def _abandon_waits(self) -> None:
+        if self.session.interrupt is not None:
+            self.session.interrupt()
+            self.abort()
+        for pending in tuple(self._in_flight):
+            if pending.deferred is not None and pending.frame is None:
+                pending.deferred.abandon()
+                # A client that still reads would mistake the next response for the abandoned one.
+                if pending.frame == b"" and self._transport is not None and not self._transport.is_closing():
+                    self._transport.abort()
+
+    def _end(self) -> None:
         self._transport = self._closing = None
-        if self._unmuting is not None:
-            self._unmuting.cancel()
+        for timer in (self._unmuting, self._lingering):
+            if timer is not None:
+                timer.cancel()
         held_bytes = self._partial.release() + self._waiting_bytes
         self._waiting.clear()
         self._waiting_bytes = 0
         self._unsent = ()
         request_bytes = self.dispatcher.request_bytes
         request_bytes.leave(self)
+        self._abandon_waits()
         in_flight, self._in_flight = self._in_flight, deque()
-        for pending in in_flight:
-            if pending.deferred is not None:
-                pending.deferred.abandon()
         for work in tuple(self._long_work):
             work.cancel()
         for callback in tuple((self.session.on_disconnect or {}).values()):
@@ -301,7 +341,7 @@ class Connection(asyncio.Protocol):
         """Start the received requests that no longer have to wait.
 
         Called, for example, when the large batches of an earlier produce request have been checked and appended."""
-        if self._waiting:
+        if self._waiting or self._lingering is not None:
             self._start_waiting()
             self._pause_or_resume_reading()
 
@@ -312,6 +352,8 @@ class Connection(asyncio.Protocol):
             if self._transport is not None:
                 self.dispatcher.dispatch(self, data, start, end)
             self.dispatcher.request_bytes.give_back(end - start)
+        if self._lingering is not None:
+            self._abandon_waits()
 
     def _pause_or_resume_reading(self) -> None:
         if self._transport is None:
@@ -376,7 +418,7 @@ class Connection(asyncio.Protocol):
         self.dispatcher.request_bytes.take(pending.request_bytes)
 
     def cancel_on_disconnect(self, work: asyncio.Future[Any]) -> None:
-        """Cancel `work` if the client disconnects before it is done."""
+        """Cancel `work` if the connection ends before it is done."""
         self._long_work.add(work)
         work.add_done_callback(self._long_work.discard)
 
@@ -419,7 +461,7 @@ class Connection(asyncio.Protocol):
     def _send_part(self, pieces: Sequence[Piece]) -> None:
         """Send a limited number of bytes from `pieces`. `_go_on` sends the rest, after other clients were served."""
         transport = self._transport
-        if transport is None:
+        if transport is None or (self._lingering is not None and transport.is_closing()):
             return
         is_continued = bool(self._unsent)
         try:
@@ -512,9 +554,9 @@ class Connection(asyncio.Protocol):
 
     def abort(self) -> None:
         """Close immediately and discard responses that the client has not read."""
-        transport = self._transport or self._closing
-        if transport is not None:
-            transport.abort()
+        self._closing, self._transport = self._transport or self._closing, None
+        if self._closing is not None:
+            self._closing.abort()
 
 
 def client_host(address: tuple[Any, ...] | None) -> str:

@@ -130,7 +130,20 @@ def test_other_clients_are_served_while_a_request_never_finishes() -> None:
     serve(Groups(), scenario)
 
 
-def test_unfinished_steps_are_cancelled_when_the_client_disconnects() -> None:
+def test_long_request_is_finished_when_the_client_disconnects():
+    async def scenario(served):
+        client = await served.connect()
+        send(client, 1, MANY)
+        client.writer.close()
+        await until(lambda: served.steps_closed)
+        assert served.steps_done == len(MANY)
+
+    serve(Groups(), scenario)
+
+
+def test_unfinished_steps_are_cancelled_when_the_client_is_gone_for_long(monkeypatch) -> None:
+    monkeypatch.setattr("millstream.broker.network.connection.LINGER_S_MAX", 0)
+
     async def scenario(served: Groups) -> None:
         client = await served.connect()
         send(client, 1, ["endless"])

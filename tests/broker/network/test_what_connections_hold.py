@@ -120,7 +120,8 @@ def test_memory_is_released_when_a_client_disconnects_during_a_waiting_fetch() -
     serve_manual_responses(scenario)
 
 
-def test_memory_is_released_once_when_a_request_is_answered_after_the_client_disconnected() -> None:
+def test_memory_is_released_once_when_a_request_is_answered_after_the_client_disconnected(monkeypatch) -> None:
+    monkeypatch.setattr("millstream.broker.network.connection.LINGER_S_MAX", 0)
 
     async def scenario(served: ManualResponses) -> None:
         client = await served.connect()
