@@ -1,7 +1,7 @@
 """Certificates and logins of a node: those of its listeners, and those with which it connects to other nodes.
 
 They follow the settings, and the files of the key and trust stores. An invalid change is logged, and the former state
-stays in effect."""
+stays in effect. Loading is repeated until it succeeds."""
 
 from __future__ import annotations
 
@@ -85,6 +85,8 @@ class NodeSecurity:
         self._loaded: Mapping[str, tuple[LoginRules | None, TlsRules | None]] = {}
         self._connect()
         self._files = _file_states(self._securities())
+        # Why the last `reload` failed. Each problem is logged once.
+        self._problems: list[str] = []
         self._logins = publisher.image.scram_credentials, publisher.image.delegation_tokens
         publisher.subscribe(self._close_revoked)
 
@@ -212,7 +214,7 @@ class NodeSecurity:
         self._listeners[listener] = name
 
     def watch_files(self, background: BackgroundTasks) -> None:
-        if self._files:
+        if any(security.uses_tls or security.uses_sasl for security in self._securities()):
             background.every(FILES_CHECK_S, "certificates", self.check_files)
 
     async def check_files(self) -> None:
@@ -221,18 +223,30 @@ class NodeSecurity:
             self._files = files
             logger.info("a key or trust store has changed: loading all of them again")
             self.reload()
+        elif self._problems:
+            # The cause may be outside of the files: their permissions, a failing disk, too many open files.
+            self._apply(known_problems=self._problems)
+            if not self._problems:
+                logger.info("all key and trust stores are loaded now")
 
     def reload(self) -> None:
         """Apply the current settings and files to new connections."""
+        self._apply(known_problems=())
+
+    def _apply(self, known_problems: Sequence[str]) -> None:
+        self._problems = []
         for listener, name in self._listeners.items():
             try:
                 listener.set_security(*self.rules_of(self._config().security_of(name)))
             except ConfigError as error:
-                logger.error("the listener %s keeps its former certificates and users: %s", listener.name, error)
+                self._problems.append(f"the listener {listener.name} keeps its former certificates and users: {error}")
         try:
             self._connect()
         except ConfigError as error:
-            logger.error("connections to other nodes keep their former certificates: %s", error)
+            self._problems.append(f"connections to other nodes keep their former certificates: {error}")
+        for problem in self._problems:
+            if problem not in known_problems:
+                logger.error("%s", problem)
 
     def _connect(self) -> None:
         config = self._config()

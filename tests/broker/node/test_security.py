@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import os
 import ssl
 from pathlib import Path
 
@@ -88,6 +89,27 @@ def test_changed_certificate_is_used_and_a_broken_one_ignored(tmp_path: Path, ca
 
     asyncio.run(scenario())
     assert "the listener SSL keeps its former certificates and users" in caplog.text
+
+
+def test_certificate_is_tried_again_although_its_file_looks_unchanged(tmp_path, caplog):
+    """As after chmod or chown. Permissions would not stop a test that runs as root."""
+    former, newer = trustme.CA(), trustme.CA()
+    store, renewed = tmp_path / "broker.pem", issue(newer, "127.0.0.1")
+    store.write_bytes(issue(former, "127.0.0.1"))
+    config = BrokerConfig.from_properties({"listeners": "SSL://127.0.0.1:0", "ssl.keystore.location": str(store)})
+
+    async def scenario():
+        security = NodeSecurity(lambda: config, MetadataPublisher(), SystemClock())
+        listener = await started(security, config)
+        for content, authority in [(b"-" * len(renewed), former)] * 2 + [(renewed, newer)]:
+            store.write_bytes(content)
+            os.utime(store, (0, 0))
+            await security.check_files()
+            assert await trusts(listener, authority)
+        await listener.stop()
+
+    asyncio.run(scenario())
+    assert caplog.text.count("the listener SSL keeps its former certificates") == 1
 
 
 def test_certificates_in_use_are_those_before_a_refused_renewal(tmp_path: Path) -> None:
