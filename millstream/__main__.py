@@ -5,6 +5,7 @@ This file must run on old Python versions and without any dependency, so that it
 
 from __future__ import annotations
 
+import os
 import sys
 
 PYTHON_MIN = (3, 11)
@@ -12,6 +13,7 @@ INTERRUPTED = 130  # the exit status after Ctrl-C, as in broker/tools/cli/app.py
 
 
 def main() -> int:
+    _open_closed_streams()
     found = sys.version_info[:2]
     if found < PYTHON_MIN:
         return _fail("Python %d.%d or newer is required; this is Python %d.%d" % (*PYTHON_MIN, *found))  # noqa: UP031
@@ -32,6 +34,18 @@ def main() -> int:
             # Python for Windows lacks modules such as fcntl, and a clone has text files in place of symbolic links.
             return _fail("Millstream does not run on Windows itself: use WSL or Docker")
         return _fail(f"the Python package {error.name} is not installed: run `pip install .` or use ./scripts/serve")
+
+
+def _open_closed_streams() -> None:
+    """Connect closed standard streams to the null device.
+
+    Otherwise the next files or sockets would get their descriptors, and messages could end up in a file of records."""
+    for descriptor, name in enumerate(("stdin", "stdout", "stderr")):
+        try:
+            os.fstat(descriptor)
+        except OSError:
+            os.set_inheritable(os.open(os.devnull, os.O_RDWR), True)  # gets the lowest free descriptor
+            setattr(sys, name, os.fdopen(descriptor, "w" if descriptor else "r", errors="replace", closefd=False))
 
 
 def _fail(message: str) -> int:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import ctypes
 import faulthandler
 import gc
@@ -25,6 +24,7 @@ from millstream.broker.platform.core_sharing import run_on_any_core
 from millstream.broker.platform.data_directory import DirectoryInUse
 from millstream.broker.platform.descriptors import ignore_failed_accepts
 from millstream.broker.platform.service_manager import READY, STOPPING, Reports, ServiceManager
+from millstream.broker.platform.standard_streams import drain_standard_streams
 
 logger = logging.getLogger(__name__)
 
@@ -100,9 +100,7 @@ def warn_of_interpreter_lock() -> None:
 
 def end_process(status: int) -> NoReturn:
     """End the process without destroying all objects, which takes long on a node with many partitions."""
-    for stream in (sys.stdout, sys.stderr):
-        with contextlib.suppress(OSError):  # the reader has closed the pipe
-            stream.flush()
+    drain_standard_streams()
     os._exit(status)
 
 

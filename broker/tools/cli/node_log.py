@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import sys
 
+from millstream.broker.platform.standard_streams import queue_standard_streams
 from millstream.broker.text import plain_text
 
 
@@ -19,6 +20,7 @@ class LineFormatter(logging.Formatter):
 
 def log_to_stderr(level: str, process: str = "") -> None:
     """Send the log to standard error. `process` is part of each line, if several processes write to the same log."""
+    queue_standard_streams()
     handler = logging.StreamHandler(sys.stderr)
     handler.setFormatter(
         LineFormatter(f"%(asctime)s %(levelname)-7s {process and f'[{process}] '}%(name)s: %(message)s")
