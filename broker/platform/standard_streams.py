@@ -1,7 +1,7 @@
 """Standard output and error of a node, which never wait for their reader.
 
 A write to a pipe, a socket or a terminal blocks when its reader stops reading. On the event loop, that would stop the
-node. So a thread writes to them, and what does not fit into its queue is dropped and counted. Files are written at once.
+node. So a thread writes to them. What does not fit into its queue is dropped and counted. Files are written at once.
 """
 
 from __future__ import annotations

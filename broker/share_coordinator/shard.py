@@ -53,7 +53,7 @@ DEAD_LETTERS_INTERVAL_MS = 30_000
 # A share partition gets a new snapshot when the log has grown by this many records per share partition since its last
 # one. The old part of the log can then be pruned.
 LOG_GROWTH_MAX = 2
-# Loading reads the whole log, so a busy one is pruned before the interval is over: after this many writes, and some more
+# Loading reads the whole log, so a busy one is pruned before the interval is over: after this many writes, plus some
 # for each share partition, which may need a new snapshot.
 WRITES_PER_PRUNING = 20_000
 WRITES_PER_REPEATED_SNAPSHOT = 20
