@@ -168,7 +168,7 @@ class PartitionRuntime(Generic[S, R]):
     def _load(self) -> Steps[int]:
         """Replay the records that the state depends on. Returns the number of all records."""
         live = LiveRecords(self.shard.base_key)
-        count = yield from load(self.partition.log, self._appended_end, live)
+        count = yield from load(self.partition.log, self._appended_end, live, self.partition.log.without_blocking)
         for key, value, offset, producer in live.take():
             record = self.shard.decode(key, value)
             if record is not None:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import Protocol, TypeVar
 
 from millstream.broker.coordination.decision import NO_TRANSACTION, TransactionalProducer
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, single_step
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
     CONTROL_BIT,
@@ -56,17 +57,25 @@ class LoadableLog(Protocol):
 
     def read(self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool) -> Records: ...
     def suspect(self, offset: int) -> None: ...
+    def without_blocking(self, read: Callable[[], Records]) -> Steps[Records]: ...
 
 
-def load(log: LoadableLog, end_offset: int, target: ReplayTarget) -> Steps[int]:
+def load(
+    log: LoadableLog,
+    end_offset: int,
+    target: ReplayTarget,
+    run_read: Callable[[Callable[[], Records]], Steps[Records]] = single_step,
+) -> Steps[int]:
     """Pass all records below `end_offset` to `target`. Returns their number.
 
+    On the event loop, `run_read` must be `log.without_blocking`.
     Raises KafkaError. A damaged batch is reported to the log, and a later load succeeds once it is repaired."""
     offset = log.log_start_offset
     count = 0
     in_transaction: set[int] = set()
     while offset < end_offset:
-        chunk = log.read(offset, max_bytes=LOAD_BYTES_MAX, max_offset=end_offset, at_least_one_batch=True).records
+        read = partial(log.read, offset, max_bytes=LOAD_BYTES_MAX, max_offset=end_offset, at_least_one_batch=True)
+        chunk = (yield from run_read(read)).records
         assert len(chunk), f"the log has a gap: no batch at offset {offset}, but its end offset is {end_offset}"
         try:
             next_offset, replayed = yield from replay_batches(chunk, offset, target, in_transaction)

@@ -22,11 +22,13 @@ import asyncio
 import logging
 from collections import Counter
 from dataclasses import astuple
+from functools import partial
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.locating import find_by_name
+from millstream.broker.log import ColdRead, awaited, until_cached
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_TOPIC
@@ -86,7 +88,9 @@ def handle(services: Services, context: RequestContext, request: ListOffsetsRequ
                 require(services, context, DESCRIBE_TOPIC, topic.name)
                 if times_named[topic.name, requested.partition_index] > 1:
                     raise KafkaError(ErrorCode.INVALID_REQUEST, "the request names the partition more than once")
-                _answer(services, context.api_version, topic.name, requested, isolation, answer, searches)
+                yield from until_cached(
+                    partial(_answer, services, context.api_version, topic.name, requested, isolation, answer, searches)
+                )
             except KafkaError as error:
                 answer.error_code = error.code
             except StorageError as error:
@@ -132,8 +136,9 @@ def _answer(
     isolation: IsolationLevel | None,
     answer: ListOffsetsPartitionResponse,
     searches: Searches,
+    cold: ColdRead,
 ) -> None:
-    """Fill in `answer` for one partition, or add a search of its remote log to `searches`.
+    """Fill in `answer` for one partition, or add a search of its remote log to `searches`. Raises NotCached.
 
     If `isolation` is None, any replica may answer, and records above the high watermark are included."""
     partition = find_by_name(services, topic, requested.partition_index)
@@ -145,7 +150,7 @@ def _answer(
     if isolation is not None and requested.timestamp != EARLIEST and not partition.has_committed_own_epoch:
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
     if version == 0:
-        answer.old_style_offsets = _old_style(partition, requested)
+        answer.old_style_offsets = cold.attempt(partition.log.disk, partial(_old_style, partition, requested))
         return
     is_search = requested.timestamp >= 0 or requested.timestamp == MAX_TIMESTAMP
     if is_search and partition.log_start_offset < partition.log.log_start_offset:
@@ -153,7 +158,11 @@ def _answer(
         search = _search_remote_log(services.tiering.reader, partition, requested.timestamp, isolation)
         searches[asyncio.ensure_future(search)] = answer
         return
-    answer.offset, answer.timestamp, answer.leader_epoch = _find(services, partition, requested.timestamp, isolation)
+    if is_search:
+        found = _search(partition, requested.timestamp, isolation, cold)
+    else:
+        found = _find(services, partition, requested.timestamp, isolation)
+    answer.offset, answer.timestamp, answer.leader_epoch = found
 
 
 def _find(services: Services, partition: Partition, timestamp: int, isolation: IsolationLevel | None) -> Found:
@@ -162,31 +171,29 @@ def _find(services: Services, partition: Partition, timestamp: int, isolation: I
         return _end_offset(partition, isolation), -1, partition.leader_epoch
     if timestamp == EARLIEST_LOCAL or (tiering is None and timestamp == EARLIEST):
         return log.log_start_offset, -1, log.leader_epochs.epoch_of(log.log_start_offset)
-    if timestamp in (EARLIEST, LATEST_TIERED, EARLIEST_PENDING_UPLOAD):
-        if tiering is None:
+    if tiering is None:
+        return NOT_FOUND
+    offset = partition.log_start_offset
+    if timestamp == LATEST_TIERED:
+        offset = tiering.reader.end_offset(partition) - 1
+    elif timestamp == EARLIEST_PENDING_UPLOAD:
+        if not log.config.remote_storage_enable:
             return NOT_FOUND
-        offset = partition.log_start_offset
-        if timestamp == LATEST_TIERED:
-            offset = tiering.reader.end_offset(partition) - 1
-        elif timestamp == EARLIEST_PENDING_UPLOAD:
-            if not log.config.remote_storage_enable:
-                return NOT_FOUND
-            offset = max(offset, tiering.reader.end_offset(partition))
-        return offset, -1, tiering.reader.leader_epochs(partition).epoch_of(offset)
-    return _search(partition, timestamp, isolation)
+        offset = max(offset, tiering.reader.end_offset(partition))
+    return offset, -1, tiering.reader.leader_epochs(partition).epoch_of(offset)
 
 
 def _end_offset(partition: Partition, isolation: IsolationLevel | None) -> int:
     return partition.log.log_end_offset if isolation is None else partition.end_offset(isolation)
 
 
-def _search(partition: Partition, timestamp: int, isolation: IsolationLevel | None) -> Found:
-    """Search the records on this disk."""
+def _search(partition: Partition, timestamp: int, isolation: IsolationLevel | None, cold: ColdRead) -> Found:
+    """Search the records on this disk. Raises NotCached."""
     log, end_offset = partition.log, _end_offset(partition, isolation)
     if timestamp == MAX_TIMESTAMP:
-        found = log.offset_of_max_timestamp(max_offset=end_offset)
+        found = cold.attempt(log.disk, partial(log.offset_of_max_timestamp, max_offset=end_offset))
     else:
-        found = log.offset_for_timestamp(timestamp, max_offset=end_offset)
+        found = cold.attempt(log.disk, partial(log.offset_for_timestamp, timestamp, max_offset=end_offset))
     return NOT_FOUND if found is None else (found.offset, found.timestamp, found.leader_epoch)
 
 
@@ -194,12 +201,13 @@ async def _search_remote_log(
     remote: RemoteRecords, partition: Partition, timestamp: int, isolation: IsolationLevel | None
 ) -> Found:
     """Search all records of a partition. The oldest are only in object storage."""
+    search_here = until_cached(partial(_search, partition, timestamp, isolation))
     if timestamp == MAX_TIMESTAMP:
         newest = await remote.offset_of_max_timestamp(partition)
-        local = _search(partition, timestamp, isolation)
+        local = await awaited(search_here)
         return local if newest is None or newest.timestamp <= local[1] else astuple(newest)
     found = await remote.offset_for_timestamp(partition, timestamp)
-    return _search(partition, timestamp, isolation) if found is None else astuple(found)
+    return await awaited(search_here) if found is None else astuple(found)
 
 
 def _old_style(partition: Partition, requested: ListOffsetsPartition) -> list[int]:

@@ -8,6 +8,9 @@
 
 from __future__ import annotations
 
+from functools import partial
+
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
 from millstream.broker.handler_support.locating import find_by_id
@@ -48,7 +51,9 @@ async def check_log(services: Services, context: RequestContext, request: CheckL
     )
 
 
-def read_replica(services: Services, context: RequestContext, request: ReadReplicaRequest) -> ReadReplicaResponse:
+def read_replica(
+    services: Services, context: RequestContext, request: ReadReplicaRequest
+) -> Steps[ReadReplicaResponse]:
     """ReadReplica: return batches of this replica, with which another broker repairs its own.
 
     Any replica answers, whatever its role. As for the fetch of a follower, only brokers may ask."""
@@ -57,6 +62,10 @@ def read_replica(services: Services, context: RequestContext, request: ReadRepli
         raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "only the listener for brokers serves this request")
     partition = find_by_id(services, request.topic_id, request.partition)
     try:
-        return read_batches(partition, request.offset, request.end_offset)
+        return (
+            yield from partition.log.without_blocking(
+                partial(read_batches, partition, request.offset, request.end_offset)
+            )
+        )
     except StorageError as error:
         raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, str(error)) from error

@@ -20,9 +20,10 @@ from millstream.broker.log.checkpoint_files import (
 )
 from millstream.broker.log.checkpoint_files import FORMAT_VERSION as CHECKPOINT_VERSION
 from millstream.broker.log.checkpointing import Checkpoint
+from millstream.broker.log.cold_reads import ColdRead, awaited, until_cached
 from millstream.broker.log.compaction_swap import swapping_all
 from millstream.broker.log.compaction_trigger import Cleanable
-from millstream.broker.log.disk import Disk
+from millstream.broker.log.disk import Disk, NotCached
 from millstream.broker.log.dump import dump_file, dump_journal_entry, is_log_file
 from millstream.broker.log.indexes import OFFSET_ENTRY, TIME_ENTRY, AbortedTransaction, decode_aborted, encode_aborted
 from millstream.broker.log.leader_epochs import LeaderEpochs
@@ -75,6 +76,7 @@ __all__ = [
     "AppendResult",
     "Checkpoint",
     "Cleanable",
+    "ColdRead",
     "Damage",
     "DamageFilling",
     "Disk",
@@ -87,6 +89,7 @@ __all__ = [
     "LogConfig",
     "LogManager",
     "NewSegment",
+    "NotCached",
     "OpenSegment",
     "PartitionLog",
     "ProducerStates",
@@ -99,6 +102,7 @@ __all__ = [
     "TopicIdPartition",
     "Truncation",
     "Validated",
+    "awaited",
     "check_in_place",
     "check_segment",
     "classify_names",
@@ -126,6 +130,7 @@ __all__ = [
     "remove_paths",
     "replay_batches",
     "swapping_all",
+    "until_cached",
     "validate",
     "verified_batches",
     "whole_batches",

@@ -59,6 +59,10 @@ def _sync_all(file: File) -> None:
     file.datasync()
 
 
+class NotCached(Exception):
+    """A read was abandoned, because it would have waited for the disk. See cold_reads.py."""
+
+
 class HeldFile:
     """An open file for reading. It keeps its content when its path is removed or replaced."""
 
@@ -86,7 +90,7 @@ def _close_held(held: set[File], file: File) -> None:
 class Disk:
     """Files by path. Every method raises StorageError if the operating system reports an error."""
 
-    __slots__ = ("_files", "_files_in", "_held", "_limit", "filesystem", "reserve")
+    __slots__ = ("_files", "_files_in", "_held", "_limit", "before_read", "filesystem", "reserve")
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0
@@ -94,6 +98,8 @@ class Disk:
         # Space that the node holds back for itself in case the disk fills up. While `reserve.is_in_use`, the disk is
         # full and only segments of internal topics may grow.
         self.reserve = _NO_RESERVE
+        # Called with the path, length and position of each read, during `ColdRead.attempt`. Raises NotCached.
+        self.before_read: Callable[[str, int, int], None] | None = None
         self._limit = open_files_max
         self._files: OrderedDict[str, File] = OrderedDict()
         # Paths of the open files by directory, so that closing one partition does not search all open files.
@@ -163,6 +169,8 @@ class Disk:
         self._file(path).pwrite(data, position)
 
     def pread(self, path: str, length: int, position: int) -> bytes:
+        if self.before_read is not None:
+            self.before_read(path, length, position)
         try:
             return self._file(path).pread(length, position)
         except OSError as error:
@@ -178,6 +186,8 @@ class Disk:
     @_reports("read")
     def read_all(self, path: str) -> bytes:
         """Returns the contents of a small file and does not keep it open."""
+        if self.before_read is not None:
+            self.before_read(path, self.size(path), 0)
         return self._read(path)
 
     def read_if_exists(self, path: str) -> bytes | None:

@@ -28,10 +28,12 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from typing import TypeVar
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log import reading
 from millstream.broker.log.appending import LogAppender
+from millstream.broker.log.cold_reads import until_cached
 from millstream.broker.log.damage_reports import report_failed_read
 from millstream.broker.log.disk import Buffer, LogDisk
 from millstream.broker.log.indexes import AbortedTransaction
@@ -54,7 +56,12 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import peek_batch_header
 from millstream.wal import CorruptionError, StorageError, SyncFailed
 
+T = TypeVar("T")
+
 logger = logging.getLogger(__name__)
+
+# Only so many of the newest records are read without asking whether they are in the page cache.
+RECENT_RECORDS_MAX = 1000
 
 
 class PartitionLog:
@@ -76,6 +83,7 @@ class PartitionLog:
         "new_files",
         "on_damage",
         "on_dirty",
+        "on_start_moved",
         "partition",
         "producer_snapshots",
         "recovery",
@@ -125,6 +133,7 @@ class PartitionLog:
         self.on_dirty: Callable[[PartitionLog], None] | None = None
         # Called with an offset whose batch is damaged, or may be.
         self.on_damage: Callable[[PartitionLog, int], None] | None = None
+        self.on_start_moved: Callable[[], None] | None = None
         self._leader_epochs = leader_epochs
         self._segment_sync: SegmentSync | None = None
         # Callers append records through the appender.
@@ -348,6 +357,8 @@ class PartitionLog:
         if offset <= self.log_start_offset:
             return
         self.log_start_offset = offset
+        if self.on_start_moved is not None:
+            self.on_start_moved()
         self.leader_epochs.truncate_from_start(offset)
         self.mark_dirty()
 
@@ -425,6 +436,14 @@ class PartitionLog:
             self.suspect(offset)
         return read
 
+    def is_recent(self, offset: int) -> bool:
+        """Whether the records from `offset` on are few and newer than the last checkpoint, so that they are cached."""
+        return offset >= self.recovery.offset and offset >= self.appender.written_end_offset - RECENT_RECORDS_MAX
+
+    def without_blocking(self, read: Callable[[], T]) -> Steps[T]:
+        """Returns the result of `read`, which reads this log. It is repeated after waits for the disk."""
+        return until_cached(lambda cold: cold.attempt(self.disk, read))
+
     def read_for_catch_up(
         self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool
     ) -> ReadResult:
@@ -475,7 +494,13 @@ class PartitionLog:
     @property
     def producer_states(self) -> ProducerStates:
         states = self.producer_snapshots.states
-        return states if states is not None else self.producer_snapshots.load(self.segments, self.written_end_offset)
+        if states is not None:
+            return states
+        before_read, self.disk.before_read = self.disk.before_read, None  # this load must not be abandoned halfway
+        try:
+            return self.producer_snapshots.load(self.segments, self.written_end_offset)
+        finally:
+            self.disk.before_read = before_read
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from millstream.broker.log.disk import Buffer, Disk
+from millstream.broker.log.disk import Buffer, Disk, NotCached
 from millstream.broker.log.indexes import (
     NO_TIMESTAMP,
     OFFSET_ENTRY,
@@ -123,10 +123,14 @@ class Segment:
         if self._max_timestamp is None:
             timestamp, self.offset_of_max_timestamp = self.time_index.last()
             self._max_timestamp = timestamp
-            if timestamp != NO_TIMESTAMP:
-                self._verify_max_timestamp(timestamp)
-            else:
-                self._scan_max_timestamp()
+            try:
+                if timestamp != NO_TIMESTAMP:
+                    self._verify_max_timestamp(timestamp)
+                else:
+                    self._scan_max_timestamp()
+            except NotCached:
+                self._max_timestamp = None
+                raise
         return self._max_timestamp
 
     @property

@@ -80,7 +80,9 @@ class UnreadTimes:
                 if position in times or offset >= ends.get(key, 0):
                     continue
                 replica = partitions.of_topic(key[0]).get(key[1])
-                time = self._received.get(position) if replica is None else _time_here(image, replica, offset)
+                time = (
+                    self._received.get(position) if replica is None else (yield from _time_here(image, replica, offset))
+                )
                 assigned = image.partition(*key)
                 if time is not None:
                     times[position] = time
@@ -89,7 +91,7 @@ class UnreadTimes:
         return times, elsewhere
 
 
-def _time_here(image: MetadataImage, replica: Partition, offset: int) -> int | None:
+def _time_here(image: MetadataImage, replica: Partition, offset: int) -> Steps[int | None]:
     """The timestamp of the record at `offset`, from the replica on this node.
 
     With tiered storage, the record may not be on this disk. Then this is the time of the newest record in its remote
@@ -99,7 +101,7 @@ def _time_here(image: MetadataImage, replica: Partition, offset: int) -> int | N
         copy = None if copies is None else copies.find(offset)
         if copy is not None:
             return copy.age_timestamp
-    return replica.log.timestamp_at(offset)
+    return (yield from replica.log.without_blocking(lambda: replica.log.timestamp_at(offset)))
 
 
 async def _first_batch(peer: PeerConnection, position: Position) -> bytes | memoryview:

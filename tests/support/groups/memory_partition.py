@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from millstream.broker.event_loop.slices import single_step
 from millstream.broker.log import AppendOrigin, AppendResult, ReadResult
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import Record, build_batch, iterate_batches, read_batch_header, read_records, stamp
@@ -20,6 +21,8 @@ class MemoryLog:
         self.batches: list[tuple[int, bytes]] = []
         self.reads = 0
         self.read_error: ErrorCode | None = None
+
+    without_blocking = staticmethod(single_step)
 
     def read(self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool) -> ReadResult:
         self.reads += 1

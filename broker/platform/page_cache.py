@@ -1,0 +1,37 @@
+"""Asks the operating system whether a part of a file is in the page cache, without reading it.
+
+Linux and macOS both answer this with `mincore` for a mapping of the file. The mapped pages are never touched.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import mmap
+from functools import cache
+
+_MAP_FAILED = ctypes.c_void_p(-1).value
+# `mincore` returns a byte for each page. Only its lowest bit says that the page is present.
+_LOWEST_BIT = bytes([0, 1] * 128)
+
+
+def is_cached(descriptor: int, position: int, length: int) -> bool:
+    """Whether all `length` bytes from `position` on are in memory. False if the system cannot tell."""
+    libc, skipped = _libc(), position % mmap.PAGESIZE
+    length += skipped
+    address = libc.mmap(None, length, mmap.PROT_READ, mmap.MAP_SHARED, descriptor, position - skipped)
+    if address == _MAP_FAILED:
+        return False
+    pages = bytearray(-(-length // mmap.PAGESIZE))
+    has_failed = libc.mincore(address, length, ctypes.byref(ctypes.c_char.from_buffer(pages)))
+    libc.munmap(address, length)
+    return not has_failed and 0 not in pages.translate(_LOWEST_BIT)
+
+
+@cache
+def _libc() -> ctypes.CDLL:
+    # These calls are short, so they keep the interpreter's lock. Python's own `mmap` would release it several times.
+    libc, address, size, number = ctypes.PyDLL(None), ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
+    libc.mmap.argtypes, libc.mmap.restype = (address, size, number, number, number, ctypes.c_long), address
+    libc.mincore.argtypes = (address, size, address)
+    libc.munmap.argtypes = (address, size)
+    return libc
