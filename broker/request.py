@@ -6,6 +6,9 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from typing import Any, Protocol
 
+from millstream.broker.event_loop.slices import Steps
+from millstream.protocol.encoding import Detached, Encoder
+
 # The principal of clients that have neither logged in nor sent a certificate.
 ANONYMOUS = "User:ANONYMOUS"
 
@@ -51,6 +54,8 @@ class Session:
     on_disconnect: dict[Hashable, Callable[[], object]] | None = None
     # Set by a request that must not go on without its client. Called as soon as the client closes the connection.
     interrupt: Callable[[], object] | None = None
+    # The number under which `FetchSessions` keeps the partitions of this connection. 0 until its first fetch.
+    fetch_key: int = 0
 
     @property
     def may_use_tokens(self) -> bool:
@@ -100,6 +105,16 @@ class EncodedResponse:
     body: bytes | bytearray
     has_throttle_time: bool
     throttle_time_ms: int = 0
+
+
+class PartlyEncoded:
+    """A further base class for a response that has some of its elements as bytes, and so encodes itself."""
+
+    __slots__ = ()
+
+    def encode(self, encode_message: Encoder[Any], out: bytearray, detached: list[Detached]) -> Steps[None]:
+        """Append the response to `out`. `encode_message` is the usual encoder of its class and version."""
+        raise NotImplementedError
 
 
 class Deferred:

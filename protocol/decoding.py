@@ -18,10 +18,11 @@ from typing import Any, NoReturn, TypeVar, cast
 from millstream.protocol import primitives
 from millstream.protocol.errors import ProtocolError
 from millstream.protocol.fields import ArrayOf, Blob, Field, Fixed, Schema, StructOf, Text, Wire
-from millstream.protocol.schema import Message, Request
+from millstream.protocol.schema import Message, Request, Struct
 from millstream.protocol.source import FunctionSource
 
 M = TypeVar("M", bound=Message)
+S = TypeVar("S", bound=Struct)
 Decoder = Callable[[memoryview, int], tuple[M, int]]
 SlicedDecoder = Callable[[memoryview, int], Generator[None, None, tuple[M, int]]]
 
@@ -78,6 +79,11 @@ def sliced_decoder(cls: type[M], version: int) -> SlicedDecoder[M]:
     return cast("SlicedDecoder[M]", compiled)
 
 
+def element_decoder(cls: type[Message], element: type[S], version: int) -> Callable[[memoryview, int], tuple[S, int]]:
+    """Compile the part of `decoder` that reads one of the structs in the message."""
+    return cast("Callable[[memoryview, int], tuple[S, int]]", _compile_decoder(cls, version, element=element))
+
+
 def decode(cls: type[M], version: int, data: bytes | bytearray | memoryview) -> M:
     """Decode `data` as one message. Raises ProtocolError if it is malformed or longer than the message."""
     message, pos = decoder(cls, version)(memoryview(data), 0)
@@ -86,7 +92,9 @@ def decode(cls: type[M], version: int, data: bytes | bytearray | memoryview) -> 
     return message
 
 
-def _compile_decoder(cls: type[Message], version: int, *, in_slices: bool = False) -> object:
+def _compile_decoder(
+    cls: type[Message], version: int, *, in_slices: bool = False, element: type[Struct] | None = None
+) -> object:
     schema = cls.__schema__
     schema.require_version(version)
     src = FunctionSource(_NAMESPACE)
@@ -99,13 +107,15 @@ def _compile_decoder(cls: type[Message], version: int, *, in_slices: bool = Fals
             if in_slices:
                 src.line("yield")  # Makes the function a generator even if the message has no arrays.
             flexible = version >= schema.flexible_since
-            message = _DecoderWriter(src, version, flexible, limits_elements, in_slices).struct(schema)
+            message = _DecoderWriter(src, version, flexible, limits_elements, in_slices).struct(
+                (element or cls).__schema__
+            )
             with src.block("if pos <= end:"):
                 src.line(f"return {message}, pos")
         with src.block("except MALFORMED as error:"):
             src.line(f"raise ProtocolError(f'malformed {cls.__name__} v{version}: {{error}}') from error")
         src.line(f"raise ProtocolError('{cls.__name__} v{version} is truncated')")
-    return src.compile("decode", f"<decoder of {cls.__name__} v{version}>")
+    return src.compile("decode", f"<decoder of {(element or cls).__name__} v{version}>")
 
 
 class _DecoderWriter:

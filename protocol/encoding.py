@@ -17,7 +17,7 @@ from typing import Any, Protocol, TypeVar, cast
 from millstream.protocol import primitives
 from millstream.protocol.error_versions import substitutes
 from millstream.protocol.fields import UNSET, Blob, Field, Fixed, Schema, StructOf, Text, Wire
-from millstream.protocol.schema import Message
+from millstream.protocol.schema import Message, Struct
 from millstream.protocol.source import FunctionSource
 
 M = TypeVar("M", bound=Message)
@@ -79,6 +79,12 @@ def sliced_response_encoder(cls: type[Message], version: int) -> SlicedEncoder[A
     return cast("SlicedEncoder[Any]", _compile_encoder(cls, version, in_slices=True, codes=codes))
 
 
+def element_encoder(response: type[Message], element: type[Struct], version: int) -> Encoder[Any]:
+    """Compile the part of `response_encoder` that writes one of the structs in the response."""
+    codes = _substitutes_in(response, version)
+    return cast("Encoder[Any]", _compile_encoder(response, version, codes=codes, element=element))
+
+
 def _substitutes_in(response: type[Message], version: int) -> Mapping[int, int]:
     api = response.__schema__.api
     assert api is not None, f"{response.__name__} is no response"
@@ -113,7 +119,12 @@ _NAMESPACE = {
 
 
 def _compile_encoder(
-    cls: type[Message], version: int, *, in_slices: bool = False, codes: Mapping[int, int] | None = None
+    cls: type[Message],
+    version: int,
+    *,
+    in_slices: bool = False,
+    codes: Mapping[int, int] | None = None,
+    element: type[Struct] | None = None,
 ) -> object:
     """Generate the encoder of a message class. `codes` are error codes, each with the one to write in its place."""
     schema = cls.__schema__
@@ -123,8 +134,8 @@ def _compile_encoder(
         writer = _EncoderWriter(src, version, version >= schema.flexible_since, in_slices, codes)
         # A function needs a body even if the message has no fields. The `yield` makes it a generator.
         src.line("yield" if in_slices else "pass")
-        writer.struct(schema, "message")
-    return src.compile("encode", f"<{'response ' if codes else ''}encoder of {cls.__name__} v{version}>")
+        writer.struct((element or cls).__schema__, "message")
+    return src.compile("encode", f"<{'response ' if codes else ''}encoder of {(element or cls).__name__} v{version}>")
 
 
 class _EncoderWriter:

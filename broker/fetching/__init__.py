@@ -1,22 +1,26 @@
 """Fetching: fetch sessions, collecting records, and waiting for them."""
 
-from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector, FetchLimits
-from millstream.broker.fetching.delayed_fetch import FetchWait
-from millstream.broker.fetching.remote_fetch import RemoteFetch
+from millstream.broker.fetching.collector import Collector, FetchLimits
+from millstream.broker.fetching.connection_session import ConnectionSession
+from millstream.broker.fetching.delayed_fetch import FetchWait, WaitingFetches, first_steps
+from millstream.broker.fetching.news import News
 from millstream.broker.fetching.replica_selection import replica_selector
 from millstream.broker.fetching.replica_sessions import Follower, ReplicaSessions
-from millstream.broker.fetching.sessions import FetchSession, FetchSessions, FetchTarget
+from millstream.broker.fetching.session import FetchSession, FetchTarget
+from millstream.broker.fetching.sessions import FetchSessions
 
 __all__ = [
-    "RECORD_BATCH_MIN_VERSION",
     "Collector",
+    "ConnectionSession",
     "FetchLimits",
     "FetchSession",
     "FetchSessions",
     "FetchTarget",
     "FetchWait",
     "Follower",
-    "RemoteFetch",
+    "News",
     "ReplicaSessions",
+    "WaitingFetches",
+    "first_steps",
     "replica_selector",
 ]

@@ -1,24 +1,25 @@
-"""Collects the records of a fetch request, within its size limits. If they are too few, delayed_fetch.py waits."""
+"""Reads the partitions with news for a fetch, within its limits. If they have too little, delayed_fetch.py waits."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import cast
+from typing import Protocol, cast
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Steps
-from millstream.broker.fetching.remote_fetch import RemoteRead
-from millstream.broker.fetching.sessions import FetchTarget
-from millstream.broker.log import NEVER_STORED
+from millstream.broker.fetching.remote_fetch import RemoteRead, read_remote
+from millstream.broker.fetching.session import Counted, FetchSession, FetchTarget, Found, is_urgent
+from millstream.broker.log import NEVER_STORED, ColdRead, NotCached
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.partition.truncation import diverging_epoch
 from millstream.protocol.encoding import DETACHED_BYTES_MIN
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.fetch import AbortedTransaction, PartitionData
+from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 from millstream.protocol.records import convert_down, iterate_batches
 from millstream.wal import StorageError
 
@@ -48,7 +49,14 @@ AT_LEAST_ONE_BATCH_MIN_VERSION = 3
 # KIP-392: from this version on, a consumer may read from a follower and may be redirected to one.
 FOLLOWER_READS_MIN_VERSION = 11
 
-FindPartition = Callable[[FetchTarget], Partition]
+# The fetches that one group commit wakes share at most this many reads, each of at most this size.
+SHARED_READS_MAX = 256
+SHARED_BYTES_MAX = 64 * 1024
+
+# Records, their aborted transactions, and the offset of the next read.
+_Records = tuple[bytes | memoryview, list[AbortedTransaction] | None, int]
+# By partition, fetch offset, and whether the consumer reads only committed records. Each has all readable records.
+SharedReads = dict[tuple[Partition, int, bool], _Records]
 # (partition, fetch offset) -> the node id of a replica to read from instead, or -1.
 ChooseReplica = Callable[[Partition, int], int]
 
@@ -62,137 +70,233 @@ class FetchLimits:
     min_bytes: int
     max_bytes: int
     max_wait_ms: int
+    remote_wait_ms: int = 0
+
+
+class Consumer(Protocol):
+    """The client of a fetch."""
+
+    def find(self, target: FetchTarget) -> Partition:
+        """Raises KafkaError if the partition is not here, or if the client may not read it."""
+        ...
+
+    def permissions(self) -> object:
+        """A value that stays equal as long as the client's permissions need no further check."""
+        ...
 
 
 class Collector:
-    """Collects the records for one fetch request. Each call of `read` reads all requested partitions once."""
+    """Collects the records for one fetch request. `remote_records` is None without tiered storage."""
 
     def __init__(
         self,
-        targets: list[FetchTarget],
+        session: FetchSession,
         limits: FetchLimits,
-        find: FindPartition,
+        consumer: Consumer,
         choose_replica: ChooseReplica | None = None,
+        remote_records: RemoteRecords | None = None,
     ) -> None:
-        self.targets = targets
+        self.session = session
         self.limits = limits
-        # Reads records from object storage. None without tiered storage.
-        self.remote_records: RemoteRecords | None = None
-        # The partitions whose requested records the last `read` found only in object storage.
-        self.remote_reads: list[RemoteRead]
-        self._find = find
+        self.must_answer = limits.max_wait_ms <= 0 or not session.targets
+        self.has_errors = False
+        self.shared_reads: SharedReads | None = None
+        self._consumer = consumer
         self._choose_replica = choose_replica
+        self._remote_records = remote_records
+        self._is_committed = limits.isolation is IsolationLevel.READ_COMMITTED
+        # The state of the current or last `read`.
+        self._size_bytes = 0
+        self._missing_bytes = 0
+        self._remote_reads: list[RemoteRead] = []
+        self._cold: ColdRead | None = None
 
-    def read(self) -> Steps[tuple[list[PartitionData], bool]]:
-        """Read what is available now.
-
-        Returns one PartitionData per target, and whether the response may be sent without waiting.
-        """
-        limits = self.limits
-        remaining = limits.max_bytes
-        total = 0
-        must_answer = limits.max_wait_ms <= 0 or not self.targets
-        found: list[PartitionData] = []
-        self.remote_reads = []
-        for target in self.targets:
-            may_exceed = limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION
-            data = self._read_one(target, remaining, total == 0 if may_exceed else remaining > 0)
-            if data.records and limits.version < RECORD_BATCH_MIN_VERSION:
-                yield from self._convert(data, target.request.fetch_offset)
-            if not may_exceed and data.records:
-                # Before v3, cut the records at the size limit, even within a message. A partial message shows the
-                # consumer that its fetch size is too small. An empty response would not.
-                data.records = data.records[: max(0, min(remaining, target.request.partition_max_bytes))]
-            size = len(data.records) if data.records else 0
-            total += size
-            remaining = max(0, remaining - size)
-            must_answer = must_answer or _ends_wait(data)
-            found.append(data)
-            yield
-        return found, must_answer or total >= limits.min_bytes
-
-    def _read_one(self, target: FetchTarget, remaining: int, at_least_one_batch: bool) -> PartitionData:
-        request = target.request
-        data = PartitionData(partition_index=request.partition, high_watermark=-1, records=b"")
-        if self.limits.isolation is IsolationLevel.READ_UNCOMMITTED:
-            data.aborted_transactions = None
-        try:
-            partition = self._find(target)
-            self._check(partition, request.current_leader_epoch)
-            if self._choose_replica is not None:
-                data.preferred_read_replica = self._choose_replica(partition, request.fetch_offset)
-                if data.preferred_read_replica >= 0:
-                    remaining, at_least_one_batch = 0, False
-            data.diverging_epoch = diverging_epoch(partition, request.last_fetched_epoch, request.fetch_offset)
-            if data.diverging_epoch.epoch != -1:
-                # Report the divergence without reading. The fetch offset may be beyond the log end, and
-                # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
-                _set_offsets(data, partition)
-                return data
+    def read(self) -> Steps[Found | None]:
+        """Read the partitions with news. Returns None if the fetch must wait for more."""
+        limits, session = self.limits, self.session
+        self._size_bytes, self._missing_bytes = 0, limits.min_bytes
+        found: Found = {}
+        view = limits.version, self._is_committed, self._choose_replica is None, self._consumer.permissions()
+        for target in session.to_read(view):
             try:
-                read = partition.read(
-                    request.fetch_offset,
-                    max_bytes=min(remaining, request.partition_max_bytes),
-                    isolation=self.limits.isolation,
-                    at_least_one_batch=at_least_one_batch,
-                    stored_bytes_min=self._stored_bytes_min(remaining),
-                )
-            except KafkaError as error:
-                if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE or not self._is_remote(target, partition, data):
-                    raise
-                return data
-            data.high_watermark = read.high_watermark
-            data.last_stable_offset = read.last_stable_offset
-            data.log_start_offset = read.log_start_offset
-            stored = read.records.stored
-            if stored is not None:
-                # `stored` is a range of a segment file, not bytes. The encoder passes it on unchanged, and the
-                # connection sends it with `sendfile`.
-                data.records = cast("memoryview", stored)
-            else:
-                data.records = read.records.records
-            if data.records and self.limits.isolation is IsolationLevel.READ_COMMITTED:
-                data.aborted_transactions = [
-                    AbortedTransaction(producer_id=aborted.producer_id, first_offset=aborted.first_offset)
-                    for aborted in partition.log.aborted_transactions(request.fetch_offset, read.records.end_offset)
-                ]
+                data = self._read_one(target)
+            except NotCached:
+                data = yield from self._read_from_disk(target)
+            self._cold = None
+            if data is not None:
+                found[target] = data
+                if data.records and limits.version < RECORD_BATCH_MIN_VERSION:
+                    yield from self._convert_within_limit(target, data)
+                if data.records:
+                    self._size_bytes += len(data.records)
+                elif is_urgent(data):
+                    self.must_answer = True
+            yield
+        if self._remote_reads:
+            yield from self._read_remote()
+        return found if self.must_answer or self._missing_bytes <= 0 else None
+
+    def may_have_enough(self, target: FetchTarget, partition: Partition) -> bool:
+        """Count the new bytes of a partition without reading them. Returns whether it is time for another `read`."""
+        before, high_watermark = target.counted, partition.high_watermark
+        if before is None or high_watermark <= before.high_watermark:
+            return True
+        end_offset = partition.end_offset(self.limits.isolation)
+        if end_offset > before.readable_end_offset and not before.is_full:
+            if before.readable_end_offset < before.high_watermark:
+                return True  # a transaction has ended, and only a read shows how much it has held back
+            self._missing_bytes -= max(1, partition.committed_bytes - before.committed_bytes)
+        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset, before.is_full)
+        target.watch(partition)
+        return self._missing_bytes <= 0
+
+    def _read_from_disk(self, target: FetchTarget) -> Steps[PartitionData | None]:
+        """As in Kafka, a fetch waits for its records from the disk, whatever its `max_wait_ms`."""
+        assert self._cold is not None, "its attempt has failed"
+        while True:
+            yield self._cold.load()
+            with suppress(NotCached):
+                return self._read_one(target)
+
+    def _read_one(self, target: FetchTarget) -> PartitionData | None:
+        """Returns None for a quiet partition. Raises NotCached."""
+        if target not in self.session.news:
+            return None  # another request has changed or closed the session during a pause
+        try:
+            return self._read_partition(target, self._consumer.find(target))
         except KafkaError as error:
-            data.error_code = error.code
-            data.records = b""
+            code = error.code
         except StorageError as error:
-            # Turn the error into a code for this partition here: a fetch that resumes after a wait has no caller to
-            # catch it.
-            logger.error("cannot read %s-%d for a fetch: %s", target.topic, request.partition, error)
-            data.error_code = ErrorCode.KAFKA_STORAGE_ERROR
-            data.records = b""
-        return data
+            logger.error("cannot read %s-%d for a fetch: %s", target.topic, target.request.partition, error)
+            code = ErrorCode.KAFKA_STORAGE_ERROR
+        target.unwatch()
+        self.has_errors = True
+        return PartitionData(
+            partition_index=target.request.partition,
+            error_code=code,
+            high_watermark=-1,
+            aborted_transactions=[] if self._is_committed else None,
+            records=b"",
+        )
 
-    def _stored_bytes_min(self, remaining: int) -> int:
-        if self.limits.version < RECORD_BATCH_MIN_VERSION:
-            return NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
-        is_long = self.limits.max_bytes - remaining >= LONG_RESPONSE_BYTES
-        return LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
-
-    def _is_remote(self, target: FetchTarget, partition: Partition, data: PartitionData) -> bool:
-        """Whether the records are only in object storage. If so, add them to `remote_reads`."""
-        if self.remote_records is None or not self.remote_records.covers(partition, target.request.fetch_offset):
-            return False
-        _set_offsets(data, partition)
-        self.remote_reads.append(RemoteRead(partition, target.request, data))
-        return True
-
-    def convert_remote(self) -> Steps[None]:
-        """Convert the records of `remote_reads` if the client needs an old format."""
-        if self.limits.version < RECORD_BATCH_MIN_VERSION:
-            for read in self.remote_reads:
-                if read.data.records:
-                    yield from self._convert(read.data, read.request.fetch_offset)
-
-    def _check(self, partition: Partition, current_leader_epoch: int) -> None:
-        may_follow = self.limits.version >= FOLLOWER_READS_MIN_VERSION
-        error = (partition.check_replica if may_follow else partition.check_leader)(current_leader_epoch)
-        if error is not ErrorCode.NONE:
+    def _read_partition(self, target: FetchTarget, partition: Partition) -> PartitionData | None:
+        request, limits = target.request, self.limits
+        may_follow = limits.version >= FOLLOWER_READS_MIN_VERSION
+        if error := (partition.check_replica if may_follow else partition.check_leader)(request.current_leader_epoch):
             raise KafkaError(error)
+        target.watch(partition)
+        log, offset, high_watermark = partition.log, request.fetch_offset, partition.high_watermark
+        data = PartitionData(
+            partition_index=request.partition,
+            high_watermark=high_watermark,
+            last_stable_offset=log.last_stable_offset(high_watermark),
+            log_start_offset=partition.log_start_offset,
+            diverging_epoch=diverging_epoch(partition, request.last_fetched_epoch, offset),
+            aborted_transactions=[] if self._is_committed else None,
+            records=b"",
+        )
+        end_offset = data.last_stable_offset if self._is_committed else high_watermark
+        may_be_quiet = True
+        if self._choose_replica is not None:
+            data.preferred_read_replica = self._choose_replica(partition, offset)
+            # The choice depends on the progress of followers, about which nobody is notified.
+            may_be_quiet = partition.leading is None or not partition.leading.followers
+        if data.diverging_epoch.epoch != -1:
+            # Report the divergence without reading. The fetch offset may be beyond the log end, and
+            # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
+            return data
+        is_quiet = may_be_quiet and end_offset <= offset <= high_watermark and offset >= log.log_start_offset
+        is_full = False
+        if is_quiet:
+            self.session.became_quiet(target, data)
+        elif offset < log.log_start_offset and self._remote_records and self._remote_records.covers(partition, offset):
+            self._remote_reads.append(RemoteRead(partition, request, data))
+        else:
+            is_full = self._add_records(data, partition, request, end_offset)
+        is_counted = limits.min_bytes > 1
+        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset, is_full) if is_counted else None
+        return None if is_quiet else data
+
+    def _add_records(self, data: PartitionData, partition: Partition, request: FetchPartition, end_offset: int) -> bool:
+        """Returns whether the partition has more records below `end_offset` than this response can take."""
+        limits, offset, shared = self.limits, request.fetch_offset, self.shared_reads
+        remaining = max(0, limits.max_bytes - self._size_bytes)
+        max_bytes = min(remaining, request.partition_max_bytes)
+        at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
+        if data.preferred_read_replica >= 0:
+            max_bytes, at_least_one = 0, False
+        read = None if shared is None else shared.get((partition, offset, self._is_committed))
+        if read is None or len(read[0]) > max_bytes:
+            if partition.log.is_recent(offset):
+                read = self._records(partition, offset, max_bytes, at_least_one)
+            else:
+                cold = self._cold = self._cold or ColdRead()
+                read = cold.attempt(
+                    partition.log.disk, partial(self._records, partition, offset, max_bytes, at_least_one)
+                )
+        data.records, data.aborted_transactions, next_offset = read
+        size = len(data.records)
+        is_full = next_offset < end_offset and size + self._size_bytes > 0
+        # Kafka would fill the limit with a part of the next batch, and count that for `min_bytes`.
+        self._missing_bytes -= max(size, max_bytes) if is_full else size
+        if (
+            shared is not None
+            and next_offset >= end_offset
+            and size < SHARED_BYTES_MAX
+            and len(shared) < SHARED_READS_MAX
+        ):
+            shared[partition, offset, self._is_committed] = read
+        return is_full
+
+    def _records(self, partition: Partition, offset: int, max_bytes: int, at_least_one_batch: bool) -> _Records:
+        if self.limits.version < RECORD_BATCH_MIN_VERSION:
+            stored_bytes_min = NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
+        else:
+            is_long = self._size_bytes >= LONG_RESPONSE_BYTES
+            stored_bytes_min = LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
+        read = partition.read(
+            offset,
+            max_bytes=max_bytes,
+            isolation=self.limits.isolation,
+            at_least_one_batch=at_least_one_batch,
+            stored_bytes_min=stored_bytes_min,
+        ).records
+        # `stored` is a range of a segment file, not bytes. The encoder passes it on unchanged, and the connection sends
+        # it with `sendfile`.
+        records = read.records if read.stored is None else cast("memoryview", read.stored)
+        if not self._is_committed:
+            return records, None, read.end_offset
+        aborted = partition.log.aborted_transactions(offset, read.end_offset) if records else ()
+        listed = [AbortedTransaction(producer_id=each.producer_id, first_offset=each.first_offset) for each in aborted]
+        return records, listed, read.end_offset
+
+    def _read_remote(self) -> Steps[None]:
+        """Add the records that are only in object storage."""
+        assert self._remote_records is not None, "it has these records"
+        limits, self.must_answer = self.limits, True
+        yield asyncio.ensure_future(
+            read_remote(
+                self._remote_reads,
+                self._remote_records,
+                isolation=limits.isolation,
+                max_bytes=max(0, limits.max_bytes - self._size_bytes),
+                is_first=not self._size_bytes,
+                max_wait_ms=limits.remote_wait_ms,
+            )
+        )
+        for read in self._remote_reads:
+            if read.data.records and limits.version < RECORD_BATCH_MIN_VERSION:
+                yield from self._convert(read.data, read.request.fetch_offset)
+
+    def _convert_within_limit(self, target: FetchTarget, data: PartitionData) -> Steps[None]:
+        yield from self._convert(data, target.request.fetch_offset)
+        if not data.records:  # only transaction markers, which old formats lack and which must not end the wait
+            self._missing_bytes = self.limits.min_bytes - self._size_bytes
+        elif self.limits.version < AT_LEAST_ONE_BATCH_MIN_VERSION:
+            # Before v3, cut the records at the size limit, even within a message. A partial message shows the consumer
+            # that its fetch size is too small. An empty response would not.
+            max_bytes = min(self.limits.max_bytes - self._size_bytes, target.request.partition_max_bytes)
+            data.records = data.records[: max(0, max_bytes)]
 
     def _convert(self, data: PartitionData, first_offset: int) -> Steps[None]:
         """Convert the records of `data` to the format of the request's version."""
@@ -216,14 +320,3 @@ class Collector:
         except KafkaError as error:
             data.error_code, converted = error.code, bytearray()
         data.records = bytes(converted)
-
-
-def _set_offsets(data: PartitionData, partition: Partition) -> None:
-    data.high_watermark = partition.high_watermark
-    data.last_stable_offset = partition.last_stable_offset
-    data.log_start_offset = partition.log_start_offset
-
-
-def _ends_wait(data: PartitionData) -> bool:
-    """Whether `data` must be sent at once: it has an error, a divergence or a redirection to another replica."""
-    return data.error_code != ErrorCode.NONE or data.diverging_epoch.epoch != -1 or data.preferred_read_replica >= 0

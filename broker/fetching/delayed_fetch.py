@@ -1,103 +1,163 @@
-"""A fetch that waits until `min_bytes` have arrived, or until `max_wait_ms` has passed.
+"""Fetches that wait until `min_bytes` have arrived, or until `max_wait_ms` has passed.
 
-It continues when the high watermark moves, when a partition changes its role, or at its deadline. Nothing polls.
+A fetch reads again when its session has enough news, or at its deadline. Nothing polls. All fetches that a group commit
+wakes are read together after it, so each response has the records of all its partitions.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
+from types import GeneratorType
+from typing import Any, TypeVar
 
-from millstream.broker.event_loop.slices import Slices, Steps, finish
-from millstream.broker.partition import Partition
-from millstream.broker.request import Deferred
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector, SharedReads
+from millstream.broker.fetching.session import FetchTarget
+from millstream.broker.request import CloseConnection, Deferred
+
+T = TypeVar("T")
+
+logger = logging.getLogger(__name__)
 
 # After a partition's leader changes, a waiting fetch waits this long for more changes, to report them together.
 LEADERS_GATHERED_S = 0.005
+# A fetch that needs more steps continues in slices. A partition with news takes up to three.
+STEPS_AT_ONCE = 300
+
+
+class WaitingFetches:
+    """Resumes the woken fetches of a node at the end of the event-loop iteration."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, end_of_iteration: EndOfIteration, slices: Slices) -> None:
+        self.loop = loop
+        self.slices = slices
+        self._end_of_iteration = end_of_iteration
+        self._woken: list[FetchWait] = []
+
+    def wake(self, wait: FetchWait) -> None:
+        if not self._woken:
+            self._end_of_iteration.add(self._resume)
+        self._woken.append(wait)
+
+    def _resume(self) -> None:
+        woken, self._woken = self._woken, []
+        # No partition changes during this loop, so consumers at the same offset can share a read.
+        shared: SharedReads | None = {} if len(woken) > 1 else None
+        for wait in woken:
+            wait.resume(shared)
 
 
 class FetchWait(Deferred):
     """A fetch that found less than `min_bytes`.
 
-    It reads again when enough is committed, when a partition changes its role, or after `max_wait_ms`.
-    """
+    `answer` reads with `collector` again. It returns the response, or None if the fetch must go on waiting."""
 
-    __slots__ = ("_answer", "_baselines", "_collected_bytes", "_loop", "_min_bytes", "_reading", "_slices", "_timer")
+    __slots__ = ("_answer", "_collector", "_fetches", "_is_woken", "_reading", "_timer")
 
-    def __init__(
-        self,
-        partitions: dict[Partition, int],
-        *,
-        available_bytes: int,
-        min_bytes: int,
-        max_wait_ms: int,
-        answer: Callable[[], Steps[object]],
-        loop: asyncio.AbstractEventLoop,
-        slices: Slices | None = None,
-    ) -> None:
-        """Start to wait for more records.
-
-        `partitions` maps each partition to its `committed_bytes` when the fetch first read it. `answer` reads the
-        partitions again and builds the response. With `slices`, it pauses now and then so that other requests are
-        served."""
+    def __init__(self, collector: Collector, answer: Callable[[], Steps[object]], fetches: WaitingFetches) -> None:
         super().__init__()
+        self._collector = collector
         self._answer = answer
-        self._slices = slices
+        self._fetches = fetches
+        self._is_woken = False
         self._reading: asyncio.Future[object] | None = None
-        self._min_bytes = min_bytes
-        self._collected_bytes = available_bytes
-        self._baselines = partitions
-        for partition in partitions:
-            partition.readers.subscribe(self._on_progress)
-        self._loop = loop
-        self._timer = loop.call_later(max_wait_ms / 1000, self._end)
-        if slices is not None:
-            # Check all partitions once: records may have been committed during the first read, which paused between
-            # slices.
-            for partition in partitions:
-                if self._baselines:
-                    self._on_progress(partition)
+        self._timer = fetches.loop.call_later(collector.limits.max_wait_ms / 1000, self._expire)
+        collector.session.news.on_added = self._on_news
+        self._check_missed_news()
 
-    def _on_progress(self, partition: Partition) -> None:
-        committed_bytes = partition.committed_bytes
-        self._collected_bytes += committed_bytes - self._baselines[partition]
-        self._baselines[partition] = committed_bytes
-        if self._collected_bytes >= self._min_bytes:
-            self._end()
-        elif not partition.has_role:
+    def _check_missed_news(self) -> None:
+        """Partitions may have changed during a read that paused."""
+        for target in self._collector.session.news:
+            if target.has_changed:
+                self._on_news(target)
+
+    def _on_news(self, target: FetchTarget) -> None:
+        if self._is_woken:
+            return
+        partition = target.partition
+        if partition is None or not partition.has_role:
             # A metadata update often moves several partitions. Wait briefly, so that one response reports all new
             # leaders.
             self._timer.cancel()
-            self._timer = self._loop.call_later(LEADERS_GATHERED_S, self._end)
+            self._timer = self._fetches.loop.call_later(LEADERS_GATHERED_S, self._expire)
+        elif self._collector.may_have_enough(target, partition):
+            self._is_woken = True
+            self._fetches.wake(self)
 
-    def _end(self) -> None:
-        if not self.resolved:
-            self._stop_waiting()
-            if self._slices is None:
-                self.resolve(finish(self._answer()))
-            elif self._reading is None:
-                self._reading = self._slices.start(self._answer())
-                self._reading.add_done_callback(self._read)
+    def _expire(self) -> None:
+        self._collector.must_answer = True
+        if not self._is_woken:
+            self._is_woken = True
+            self.resume(None)
 
-    def _read(self, reading: asyncio.Future[object]) -> None:
+    def resume(self, shared: SharedReads | None) -> None:
+        if self.resolved:
+            return
+        collector = self._collector
+        collector.shared_reads = shared
+        result = first_steps(self._answer_or_close(), collector.limits.version)
+        collector.shared_reads = None
+        if not isinstance(result, GeneratorType):
+            self._has_read(result)
+            return
+        self._reading = self._fetches.slices.start(result)
+        self._reading.add_done_callback(self._has_read_in_slices)
+
+    def _answer_or_close(self) -> Steps[object]:
+        try:
+            return (yield from self._answer())
+        except Exception:  # a bug must not keep the other woken fetches from their answers
+            logger.exception("a waiting fetch has failed")
+            return CloseConnection("its fetch failed with an internal error; the log has the details")
+
+    def _has_read_in_slices(self, reading: asyncio.Future[object]) -> None:
+        self._reading = None
         if not self.resolved:
-            self.resolve(reading.result())
+            self._has_read(reading.result())
+
+    def _has_read(self, response: object) -> None:
+        if response is not None:
+            self._end(response)
+        elif self._collector.must_answer:
+            self.resume(None)
+        else:
+            self._is_woken = False
+            self._check_missed_news()
 
     def node_is_stopping(self) -> None:
-        self._end()
+        self._expire()
 
     def abandon(self) -> None:
-        """End the wait because the client disconnected.
-
-        Nothing is read. The request is completed without a response."""
+        """End the wait without a response, because the client has disconnected."""
         if not self.resolved:
-            self._stop_waiting()
             if self._reading is not None:
                 self._reading.cancel()
-            self.resolve(None)
+            self._end(None)
 
-    def _stop_waiting(self) -> None:
+    def _end(self, response: object) -> None:
+        session = self._collector.session
         self._timer.cancel()
-        for partition in self._baselines:
-            partition.readers.unsubscribe(self._on_progress)
-        self._baselines = {}
+        session.news.stop_notifying(self._on_news)
+        session.request_ended()
+        self.resolve(response)
+
+
+def first_steps(steps: Steps[T], version: int) -> T | Steps[T]:
+    """Returns the result of a fetch that is short, as most are. Otherwise returns the rest, to be run in slices."""
+    try:
+        # The conversion to an old record format has long steps.
+        for _ in range(STEPS_AT_ONCE if version >= RECORD_BATCH_MIN_VERSION else 0):
+            if (future := next(steps)) is not None:
+                return _after(future, steps)
+    except StopIteration as end:
+        result: T = end.value
+        return result
+    return steps
+
+
+def _after(future: asyncio.Future[Any], steps: Steps[T]) -> Steps[T]:
+    yield future
+    return (yield from steps)

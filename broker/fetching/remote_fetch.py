@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
-from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
-from millstream.broker.request import Deferred
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 
@@ -35,68 +33,52 @@ class RemoteRead:
     data: PartitionData
 
 
-class RemoteFetch(Deferred):
-    """A fetch that waits for object storage."""
+async def read_remote(
+    reads: Sequence[RemoteRead],
+    records: RemoteRecords,
+    *,
+    isolation: IsolationLevel,
+    max_bytes: int,
+    is_first: bool,
+    max_wait_ms: int,
+) -> None:
+    """Complete the `data` of the reads. `is_first`: the response has no other records, so the first read may exceed
+    `max_bytes`."""
+    max_bytes = min(max_bytes, REMOTE_BYTES_MAX)
+    reading: dict[asyncio.Task[None], RemoteRead] = {}
+    for read in reads[:REMOTE_READS_MAX]:
+        size = min(max_bytes, read.request.partition_max_bytes)
+        if size > 0 or is_first:
+            reading[asyncio.ensure_future(_read(read, records, isolation, size, is_first))] = read
+        max_bytes, is_first = max_bytes - size, False
+    if not reading:
+        return
+    try:
+        done, _ = await asyncio.wait(reading, timeout=max_wait_ms / 1000)
+    finally:
+        for task in reading:
+            task.cancel()
+    for task in done:
+        if not task.cancelled():  # a finished read is cancelled only if the node is stopping
+            _report(reading[task], task.exception())
 
-    __slots__ = ("_answer", "_isolation", "_records", "_slices", "_task")
 
-    def __init__(
-        self,
-        reads: Sequence[RemoteRead],
-        records: RemoteRecords,
-        *,
-        isolation: IsolationLevel,
-        max_bytes: int,
-        is_first: bool,
-        max_wait_ms: int,
-        answer: Callable[[], Steps[object]],
-        slices: Slices,
-    ) -> None:
-        """Start the reads. `is_first`: the response has no other records, so the first read may exceed `max_bytes`."""
-        super().__init__()
-        self._records = records
-        self._isolation = isolation
-        self._answer = answer
-        self._slices = slices
-        self._task = asyncio.ensure_future(self._run(reads, min(max_bytes, REMOTE_BYTES_MAX), is_first, max_wait_ms))
-
-    async def _run(self, reads: Sequence[RemoteRead], max_bytes: int, is_first: bool, max_wait_ms: int) -> None:
-        reading: dict[asyncio.Task[None], RemoteRead] = {}
-        for read in reads[:REMOTE_READS_MAX]:
-            size = min(max_bytes, read.request.partition_max_bytes)
-            if size > 0 or is_first:
-                reading[asyncio.ensure_future(self._read(read, size, is_first))] = read
-            max_bytes, is_first = max_bytes - size, False
-        if reading:
-            try:
-                done, _ = await asyncio.wait(reading, timeout=max_wait_ms / 1000)
-            finally:
-                for task in reading:
-                    task.cancel()
-            for task in done:
-                if not task.cancelled():  # a finished read is cancelled only if the node is stopping
-                    _report(reading[task], task.exception())
-        self.resolve(await self._slices.run(self._answer()))
-
-    async def _read(self, read: RemoteRead, max_bytes: int, at_least_one_batch: bool) -> None:
-        found = await self._records.read(
-            read.partition,
-            read.request.fetch_offset,
-            max_bytes=max_bytes,
-            isolation=self._isolation,
-            at_least_one_batch=at_least_one_batch,
-        )
-        read.data.records = found.records
-        if self._isolation is IsolationLevel.READ_COMMITTED:
-            read.data.aborted_transactions = [
-                AbortedTransaction(producer_id=aborted.producer_id, first_offset=aborted.first_offset)
-                for aborted in found.aborted
-            ]
-
-    def abandon(self) -> None:
-        if not self.resolved:
-            self._task.cancel()
-            self.resolve(None)
+async def _read(
+    read: RemoteRead, records: RemoteRecords, isolation: IsolationLevel, max_bytes: int, at_least_one_batch: bool
+) -> None:
+    found = await records.read(
+        read.partition,
+        read.request.fetch_offset,
+        max_bytes=max_bytes,
+        isolation=isolation,
+        at_least_one_batch=at_least_one_batch,
+    )
+    read.data.records = found.records
+    if isolation is IsolationLevel.READ_COMMITTED:
+        read.data.aborted_transactions = [
+            AbortedTransaction(producer_id=aborted.producer_id, first_offset=aborted.first_offset)
+            for aborted in found.aborted
+        ]
 
 
 def _report(read: RemoteRead, error: BaseException | None) -> None:

@@ -1,7 +1,7 @@
 """Fetch sessions of followers. Responses contain only partitions with new records or offsets.
 
-A follower fetches many partitions, and few have anything new at a time. So a session never iterates over all of them:
-each partition notifies its sessions when its log grows, and the response is built from those.
+As for consumers, only the partitions with news are read (news.py). For a follower, records are news once they are
+written, before they are committed.
 
 A fetch request is also an acknowledgement: everything below the fetch offset is durable on the follower. After a
 response about a partition, the session does not return it again until the follower has requested it again.
@@ -17,8 +17,12 @@ import asyncio
 import math
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Protocol
 
+from millstream.broker.fetching.news import News
+from millstream.broker.fetching.replica_loads import ReplicaLoads
+from millstream.broker.log import ColdRead, NotCached, ReadResult
 from millstream.broker.partition import Partition
 from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
 from millstream.broker.request import Deferred
@@ -60,7 +64,7 @@ class Follower:
 class ReplicaTarget:
     """One partition of a session. It implements `ReplicaReader`, so the partition notifies it."""
 
-    __slots__ = ("awaits_request", "has_stale_role", "key", "partition", "request", "sent_offsets", "session")
+    __slots__ = ("awaits_request", "cold", "has_stale_role", "key", "partition", "request", "sent_offsets", "session")
 
     def __init__(self, session: ReplicaSession, key: TopicIdPartition, partition: Partition) -> None:
         self.session = session
@@ -73,6 +77,8 @@ class ReplicaTarget:
         self.has_stale_role = False
         # High watermark and log start offset that the follower already knows.
         self.sent_offsets = (-1, -1)
+        # Set while the next records are not in the page cache.
+        self.cold: ColdRead | None = None
 
     @property
     def has_unsent_records(self) -> bool:
@@ -117,7 +123,7 @@ class ReplicaTarget:
         return diverging_epoch(self.partition, request.last_fetched_epoch, request.fetch_offset).epoch == -1
 
     def read(self, max_bytes: int, *, at_least_one_batch: bool) -> PartitionData | None:
-        """Return the partition's part of the response, or None if there is nothing new."""
+        """Return the partition's part of the response, or None if there is nothing new. Raises NotCached."""
         partition, request = self.partition, self.request
         data = PartitionData(partition_index=request.partition, high_watermark=-1, records=b"")
         try:
@@ -128,12 +134,7 @@ class ReplicaTarget:
             data.high_watermark = partition.high_watermark
             data.diverging_epoch = replica_divergence(partition, request.last_fetched_epoch, request.fetch_offset)
             if data.diverging_epoch.end_offset == -1:
-                read = partition.read_as_replica(
-                    request.fetch_offset,
-                    max_bytes=min(max_bytes, request.partition_max_bytes),
-                    at_least_one_batch=at_least_one_batch,
-                )
-                data.records = read.records
+                data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch).records
         except KafkaError as failure:
             data.error_code = failure.code
             if failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, request.fetch_offset):
@@ -144,6 +145,17 @@ class ReplicaTarget:
             return None
         self.sent_offsets = (data.high_watermark, data.log_start_offset)
         return data
+
+    def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
+        log, offset, read = self.partition.log, self.request.fetch_offset, self.partition.read_as_replica
+        if log.is_recent(offset):
+            return read(offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch)
+        cold = self.cold = self.cold or ColdRead()
+        found = cold.attempt(
+            log.disk, partial(read, offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch)
+        )
+        self.cold = None
+        return found
 
 
 def _is_tiered(partition: Partition, offset: int) -> bool:
@@ -165,7 +177,10 @@ class ReplicaSession:
         self._targets: dict[TopicIdPartition, ReplicaTarget] = {}
         # Partitions with new records, in the order in which they got them. Those that did not fit into a response come
         # first in the next one.
-        self._with_records: dict[ReplicaTarget, None] = {}
+        self._with_records: News[ReplicaTarget] = News()
+        self._with_records.on_added = self._wake
+        self.has_records = self._with_records.add
+        self._loads = ReplicaLoads(self.has_records)
         self._with_moved_offsets: dict[ReplicaTarget, None] = {}
         self._refused: list[tuple[bytes, PartitionData]] = []
         self._max_bytes = 0
@@ -242,12 +257,12 @@ class ReplicaSession:
         target = self._targets.pop(key, None)
         if target is not None:
             target.partition.readers.remove_replica(target)
+            self._loads.forget(target)
             self._unqueue(target)
 
     # --- notifications -------------------------------------------------------------------------------------------
 
-    def has_records(self, target: ReplicaTarget) -> None:
-        self._with_records[target] = None
+    def _wake(self, target: ReplicaTarget) -> None:
         if self._waiting is not None and not self._is_held_back(target):
             self._waiting.end_soon()
 
@@ -300,7 +315,13 @@ class ReplicaSession:
                 self._unqueue(target)
                 continue
             must_wait, is_first = self._is_held_back(target), remaining == self._max_bytes
-            data = target.read(0 if must_wait else remaining, at_least_one_batch=is_first and not must_wait)
+            try:
+                data = target.read(0 if must_wait else remaining, at_least_one_batch=is_first and not must_wait)
+            except NotCached:
+                assert target.cold is not None, "its attempt has failed"
+                self._loads.add(target, target.cold)
+                self._unqueue(target)
+                continue
             if data is not None:
                 if data.records:
                     remaining -= len(data.records)

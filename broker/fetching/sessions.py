@@ -1,29 +1,29 @@
-"""Incremental fetch sessions (KIP-227): a client sends its partitions once, and later only the changes.
+"""The fetch sessions of all consumers. Every fetch has one of three kinds:
 
-A session keeps its partitions in reading order. A partition whose records were sent moves to the end, so that a busy
-partition does not starve the others.
+| kind | for | ends |
+|---|---|---|
+| incremental (KIP-227) | clients that send their partitions once, and later only the changes | when closed or evicted |
+| of a connection | other clients, see connection_session.py | with the connection |
+| of one request | short or unusual requests, and those beyond the limits | with the response |
 
-There are at most `max.incremental.fetch.session.cache.slots` sessions. When all are in use, a new one replaces the
-oldest if that was unused for `EVICTABLE_AFTER_MS`. Otherwise the client is served without a session.
+There are at most `max.incremental.fetch.session.cache.slots` incremental sessions. When all are in use, a new one
+replaces the oldest if that was unused for `EVICTABLE_AFTER_MS`. Otherwise the client must go on sending full requests.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from functools import partial
+from itertools import count
 
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.fetching.connection_session import ConnectionSession
+from millstream.broker.fetching.session import FetchSession
+from millstream.broker.request import Session
 from millstream.protocol.errors import ErrorCode, KafkaError
-from millstream.protocol.messages.fetch import (
-    EPOCH_MAX,
-    FINAL_EPOCH,
-    INITIAL_EPOCH,
-    NO_SESSION,
-    FetchPartition,
-    FetchRequest,
-    PartitionData,
-)
+from millstream.protocol.fetch_bytes import SESSIONS_MIN_VERSION, TOPIC_ID_MIN_VERSION, SplitFetch
+from millstream.protocol.messages.fetch import EPOCH_MAX, FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, FetchRequest
 
 EVICTABLE_AFTER_MS = 120_000
 # The most partitions in all sessions together, which bounds their memory. The size of the cluster is no bound, because
@@ -31,74 +31,10 @@ EVICTABLE_AFTER_MS = 120_000
 PARTITIONS_MAX = 1_000_000
 # Sessions with up to this many partitions are exempt from PARTITIONS_MAX.
 PARTITIONS_FREE = 1000
-TOPIC_ID_MIN_VERSION = 13
-
-# (topic, partition index). The topic is its name below v13, and its id from v13 on.
-PartitionKey = tuple[str | bytes, int]
-
-
-@dataclass(slots=True)
-class FetchTarget:
-    """One partition of a fetch, and the offsets that the client already knows."""
-
-    topic: str | bytes
-    request: FetchPartition
-    sent_high_watermark: int = -1
-    sent_last_stable_offset: int = -1
-    sent_log_start_offset: int = -1
-
-    def has_changed(self, data: PartitionData) -> bool:
-        """Whether an incremental response must contain this partition: it has records, an error, or moved offsets."""
-        return bool(
-            data.records
-            or data.error_code != ErrorCode.NONE
-            or data.high_watermark != self.sent_high_watermark
-            or data.last_stable_offset != self.sent_last_stable_offset
-            or data.log_start_offset != self.sent_log_start_offset
-            or data.diverging_epoch.epoch != -1
-            or data.preferred_read_replica >= 0
-        )
-
-    def sent(self, data: PartitionData) -> None:
-        # After an error, forget the sent high watermark. The first response without the error then counts as a change,
-        # so the client gets the offsets again.
-        failed = data.error_code != ErrorCode.NONE
-        self.sent_high_watermark = -1 if failed else data.high_watermark
-        self.sent_last_stable_offset = data.last_stable_offset
-        self.sent_log_start_offset = data.log_start_offset
-
-
-@dataclass(slots=True)
-class FetchSession:
-    session_id: int
-    uses_topic_ids: bool
-    principal: str
-    epoch: int = 1
-    last_used_ms: int = 0
-    targets: OrderedDict[PartitionKey, FetchTarget] = field(default_factory=OrderedDict)
-
-    def update(self, request: FetchRequest) -> Steps[bool]:
-        """Apply the added, changed and forgotten partitions of a request. Returns whether there are new ones."""
-        has_new = False
-        for topic in request.topics:
-            topic_key = topic.topic_id if self.uses_topic_ids else topic.topic
-            for partition in topic.partitions:
-                known = self.targets.get((topic_key, partition.partition))
-                if known is None:
-                    self.targets[topic_key, partition.partition] = FetchTarget(topic_key, partition)
-                    has_new = True
-                else:
-                    known.request = partition
-                yield
-        for forgotten in request.forgotten_topics_data:
-            topic_key = forgotten.topic_id if self.uses_topic_ids else forgotten.topic
-            for index in forgotten.partitions:
-                self.targets.pop((topic_key, index), None)
-                yield
-        return has_new
-
-    def sent_records(self, target: FetchTarget) -> None:
-        self.targets.move_to_end((target.topic, target.request.partition))
+# The memory of the sessions of all connections together.
+CONNECTION_BYTES_MAX = 256 * 1024 * 1024
+# A session takes at most this much memory for each byte of its request.
+KEPT_PER_REQUEST_BYTE = 50
 
 
 class FetchSessions:
@@ -111,24 +47,45 @@ class FetchSessions:
         self._slots = slots
         self._choose_id = choose_id
         self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
+        # The session of each connection and its memory in bytes, by `Session.fetch_key`.
+        self._of_connections: dict[int, tuple[ConnectionSession, int]] = {}
+        self._keys = count(1)
+        self.connection_bytes = 0
 
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def partition_count(self, request: FetchRequest) -> int:
-        """Return the maximum number of partitions that the request reads."""
-        session = self._sessions.get(request.session_id)
-        count = 0 if session is None else len(session.targets)
-        for topic in request.topics:
-            count += len(topic.partitions)
-        for forgotten in request.forgotten_topics_data:
-            count += len(forgotten.partitions)
-        return count
+    def of_connection(self, split: SplitFetch, version: int, now_ms: int, client: Session) -> ConnectionSession | None:
+        """Return the session of the client's connection, or None if the request must be decoded for `open`."""
+        request = split.request
+        if not client.fetch_key:
+            client.fetch_key = next(self._keys)
+            client.when_disconnected(self, partial(self.forget_connection, client.fetch_key))
+        session, former_bytes = self._of_connections.get(client.fetch_key, (None, 0))
+        size_bytes = len(split.body) * KEPT_PER_REQUEST_BYTE
+        if (
+            request.session_id != NO_SESSION
+            or (request.session_epoch == INITIAL_EPOCH and self._make_slot(now_ms))
+            or self.connection_bytes - former_bytes + size_bytes > CONNECTION_BYTES_MAX
+        ):
+            self.forget_connection(client.fetch_key)
+            return None
+        if session is None or session.version != version or session.isolation_level != request.isolation_level:
+            self.forget_connection(client.fetch_key)
+            session, former_bytes = ConnectionSession(version, request.isolation_level, client.principal), 0
+        if size_bytes > former_bytes:  # dictionaries do not shrink, so the longest request counts
+            self._of_connections[client.fetch_key] = session, size_bytes
+            self.connection_bytes += size_bytes - former_bytes
+        return session
 
-    def open(
-        self, request: FetchRequest, version: int, now_ms: int, principal: str
-    ) -> Steps[tuple[FetchSession | None, list[FetchTarget]]]:
-        """Return the session of this request, or None to serve it without one, and its partitions in reading order.
+    def forget_connection(self, fetch_key: int) -> None:
+        session, size_bytes = self._of_connections.pop(fetch_key, (None, 0))
+        if session is not None:
+            session.close()
+            self.connection_bytes -= size_bytes
+
+    def open(self, request: FetchRequest, version: int, now_ms: int, principal: str) -> Steps[FetchSession]:
+        """Return the session of this request, with the request's changes.
 
         Raises KafkaError: FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
         """
@@ -138,32 +95,31 @@ class FetchSessions:
             known = None
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             if known is not None:
-                del self._sessions[known.session_id]
+                self._remove(known)
             session = None
-            if request.session_epoch == INITIAL_EPOCH and version >= 7:
-                session = self._create(uses_topic_ids, principal, now_ms, self.partition_count(request))
-            # As in Kafka, a partition that is listed several times is read once.
-            named = session or FetchSession(NO_SESSION, uses_topic_ids, principal)
-            yield from named.update(request)
-            return session, list(named.targets.values())
+            if request.session_epoch == INITIAL_EPOCH and version >= SESSIONS_MIN_VERSION:
+                partition_count = sum([len(topic.partitions) for topic in request.topics])
+                session = self._create(uses_topic_ids, principal, now_ms, partition_count)
+            session = session or FetchSession(NO_SESSION, uses_topic_ids, principal)
+            yield from session.update(request)
+            return session
         session = self._resume(known, request, uses_topic_ids)
         session.last_used_ms = now_ms
-        has_new = yield from session.update(request)
-        if has_new and len(session.targets) > PARTITIONS_FREE and self._partitions_left() < 0:
+        former_count = len(session.targets)
+        yield from session.update(request)
+        if len(session.targets) > max(former_count, PARTITIONS_FREE) and self._partitions_left() < 0:
             # Drop the session. The client then sends a full fetch, which is served without a session.
-            self._sessions.pop(session.session_id, None)
+            self._remove(session)
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, "the fetch sessions have too many partitions")
-        return session, list(session.targets.values())
+        return session
 
-    def throttled(self, session: FetchSession | None) -> int:
+    def throttled(self, session: FetchSession) -> int:
         """Returns the session id for a throttled response, which has no partitions.
 
         If the throttled request has just created the session, the session is removed and NO_SESSION is returned, as in
         Kafka. The client's next fetch is then a full fetch again."""
-        if session is None:
-            return NO_SESSION
-        if session.epoch == 1:
-            self._sessions.pop(session.session_id, None)
+        if session.session_id != NO_SESSION and session.epoch == 1:
+            self._remove(session)
             return NO_SESSION
         return session.session_id
 
@@ -185,23 +141,31 @@ class FetchSessions:
         return session
 
     def _create(self, uses_topic_ids: bool, principal: str, now_ms: int, partition_count: int) -> FetchSession | None:
-        if len(self._sessions) >= self._slots and not self._evict(now_ms):
+        if not self._make_slot(now_ms):
             return None
         if partition_count > PARTITIONS_FREE and partition_count > self._partitions_left():
             return None
         session_id = self._choose_id()
         while session_id in self._sessions or session_id == NO_SESSION:
             session_id = self._choose_id()
-        session = FetchSession(session_id, uses_topic_ids, principal, last_used_ms=now_ms)
+        session = FetchSession(session_id, uses_topic_ids, principal)
+        session.last_used_ms = now_ms
         self._sessions[session_id] = session
         return session
 
     def _partitions_left(self) -> int:
         return PARTITIONS_MAX - sum([len(session.targets) for session in self._sessions.values()])
 
-    def _evict(self, now_ms: int) -> bool:
+    def _make_slot(self, now_ms: int) -> bool:
+        """Whether a slot is free, if necessary after evicting an unused session."""
+        if len(self._sessions) < self._slots:
+            return True
         oldest = next(iter(self._sessions.values()), None)
         if oldest is None or now_ms - oldest.last_used_ms < EVICTABLE_AFTER_MS:
             return False
-        del self._sessions[oldest.session_id]
+        self._remove(oldest)
         return True
+
+    def _remove(self, session: FetchSession) -> None:
+        self._sessions.pop(session.session_id, None)
+        session.close()

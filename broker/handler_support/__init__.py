@@ -15,7 +15,7 @@ from millstream.broker.cluster import ClusterIdentity, ControllerSenders, Depart
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller import BrokerManager, Controller, DelegationTokenManager, FeatureManager, VoterManager
 from millstream.broker.event_loop.slices import Slices
-from millstream.broker.fetching import FetchSessions, ReplicaSessions
+from millstream.broker.fetching import FetchSessions, ReplicaSessions, WaitingFetches
 from millstream.broker.groups import GroupCoordinator
 from millstream.broker.handler_support.all_topics import AllTopics
 from millstream.broker.health.node import NodeHealth, NodeState
@@ -62,6 +62,7 @@ class Services:
     # Opens a connection to the node with this id, for the given client id.
     connect: Callable[[int, str], PeerConnection]
     fetch_sessions: FetchSessions
+    waiting_fetches: WaitingFetches
     replica_sessions: ReplicaSessions
     quorum: RaftQuorum
     members: MemberAddresses

@@ -89,6 +89,16 @@ def require(services: Services, context: RequestContext, permission: Permission,
         raise KafkaError(code, message + _how_to_grant(services, context, permission, name))
 
 
+def permissions_of(services: Services, context: RequestContext) -> object:
+    """A value that stays equal as long as checks that have allowed something need not be repeated."""
+    authorizer, session = services.authorizer, context.session
+    if authorizer is None:
+        return None
+    if authorizer.logs_allowed():
+        return object()  # the audit log wants every request
+    return authorizer.update_count, session.principal, session.client_host
+
+
 def _how_to_grant(services: Services, context: RequestContext, permission: Permission, name: str) -> str:
     """A hint for an error message: the command that grants the permission. Empty if no command can."""
     option = _OPTIONS.get(permission.resource)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from millstream.broker.groups.share.heartbeat import ShareGroups
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.access import permissions_of, require
 from millstream.broker.handler_support.locating import find_by_id
 from millstream.broker.metadata import SHARE_VERSION, finalized
 from millstream.broker.partition import Partition
@@ -58,6 +58,9 @@ class ShareSender:
     @property
     def session(self) -> Session:
         return self._context.session
+
+    def permissions(self) -> object:
+        return permissions_of(self._services, self._context)
 
     def find(self, topic_id: bytes, index: int) -> Partition:
         """A partition that this broker leads and the sender may read. Raises KafkaError."""

@@ -27,162 +27,146 @@ Unlike Kafka:
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Coroutine
+from functools import partial
+from types import GeneratorType
+from typing import Any, cast
 
-from millstream.broker.event_loop.slices import Slices, Steps, finish
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching import (
-    RECORD_BATCH_MIN_VERSION,
     Collector,
+    ConnectionSession,
     FetchLimits,
     FetchSession,
     FetchTarget,
     FetchWait,
     Follower,
-    RemoteFetch,
+    first_steps,
     replica_selector,
 )
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.access import check, permissions_of, require
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
 from millstream.broker.partition import IsolationLevel, Partition
-from millstream.broker.request import Deferred, RequestContext
+from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC
-from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol import sliced_decoder
+from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
+from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.fetch import (
-    NO_SESSION,
-    FetchableTopicResponse,
     FetchRequest,
     FetchResponse,
     LeaderIdAndEpoch,
     NodeEndpoint,
-    PartitionData,
 )
 
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
-# A fetch for more partitions than this, or for an old record format, is handled a few milliseconds at a time, so that
-# other requests are served in between.
-PARTITIONS_AT_ONCE = 100
+# A shorter request has so few partitions that decoding all of them is as fast as finding those that have changed.
+SPLIT_BYTES_MIN = 128
+
+
+def split(version: int, frame: memoryview, position: int) -> SplitFetch | None:
+    """Leave the partitions of a consumer's full request encoded. None for all other requests."""
+    found = fetch_layout(version).split(frame, position) if len(frame) - position >= SPLIT_BYTES_MIN else None
+    return found if found is not None and _follower_of(version, found.request) is None else None
 
 
 def handle(
-    services: Services, context: RequestContext, request: FetchRequest
+    services: Services, context: RequestContext, request: FetchRequest | SplitFetch
 ) -> FetchResponse | Deferred | Coroutine[Any, Any, FetchResponse | Deferred]:
     version = context.api_version
-    follower = _follower_of(version, request)
+    if isinstance(request, SplitFetch):
+        session = services.fetch_sessions.of_connection(
+            request, version, services.clock.monotonic_ms(), context.session
+        )
+        steps = _serve_split(services, context, request, session)
+    else:
+        steps = _serve(services, context, request)
+    result = first_steps(steps, version)
+    if isinstance(result, GeneratorType):
+        return services.slices.run(result)
+    return cast("FetchResponse | Deferred", result)
+
+
+def _serve_split(
+    services: Services, context: RequestContext, request: SplitFetch, session: ConnectionSession | None
+) -> Steps[FetchResponse | Deferred]:
+    if session is not None and (yield from session.replace_partitions(request)):
+        return (yield from _fetch(services, context, request.request, session))
+    services.fetch_sessions.forget_connection(context.session.fetch_key)
+    try:
+        decoded, _ = yield from sliced_decoder(FetchRequest, context.api_version)(memoryview(request.body), 0)
+    except ProtocolError as error:
+        raise CloseConnection(f"its FETCH v{context.api_version} request is malformed ({error})") from None
+    return (yield from _serve(services, context, decoded))
+
+
+def _serve(services: Services, context: RequestContext, request: FetchRequest) -> Steps[FetchResponse | Deferred]:
+    follower = _follower_of(context.api_version, request)
     if follower is not None:
         return _serve_follower(services, context, request, follower)
-    partition_count = services.fetch_sessions.partition_count(request)
-    if partition_count <= PARTITIONS_AT_ONCE and version >= RECORD_BATCH_MIN_VERSION:
-        return finish(_fetch(services, context, request, None))
-    return services.slices.run(_fetch(services, context, request, services.slices))
-
-
-def _fetch(
-    services: Services, context: RequestContext, request: FetchRequest, slices: Slices | None
-) -> Steps[FetchResponse | Deferred]:
-    version = context.api_version
     try:
-        session, targets = yield from services.fetch_sessions.open(
-            request, version, services.clock.monotonic_ms(), context.session.principal
+        session = yield from services.fetch_sessions.open(
+            request, context.api_version, services.clock.monotonic_ms(), context.session.principal
         )
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
-    bytes_max = min(request.max_bytes, services.config.fetch_max_bytes)
+    return (yield from _fetch(services, context, request, session))
+
+
+def _fetch(
+    services: Services, context: RequestContext, request: FetchRequest, session: FetchSession
+) -> Steps[FetchResponse | Deferred]:
+    config = services.config
+    bytes_max = min(request.max_bytes, config.fetch_max_bytes)
     if services.quotas.are_set:
         bytes_max = services.quotas.fetch_bytes_max(context.session, bytes_max)
     limits = FetchLimits(
-        version=version,
+        version=context.api_version,
         isolation=IsolationLevel.READ_COMMITTED if request.isolation_level == 1 else IsolationLevel.READ_UNCOMMITTED,
         min_bytes=min(request.min_bytes, bytes_max),
         max_bytes=bytes_max,
         max_wait_ms=request.max_wait_ms,
+        remote_wait_ms=config.remote_fetch_max_wait_ms,
     )
-    finder = _Finder(services, context)
-    selector = replica_selector(services.config, request.rack_id, services.metadata.image.brokers)
-    collector = Collector(targets, limits, finder, selector)
-    if services.tiering is not None:
-        collector.remote_records = services.tiering.reader
-
-    def answer(found: list[PartitionData]) -> Steps[FetchResponse]:
-        if services.quotas.are_set:
-            throttle_ms = services.quotas.fetch_throttle_ms(context.session, _size_of(found))
-            if throttle_ms:
-                session_id = services.fetch_sessions.throttled(session)
-                return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
-        response = yield from _response(session, targets, found)
-        if version >= CURRENT_LEADER_MIN_VERSION:
-            yield from _add_leader_hints(services, context, response)
-        return response
-
-    def read_again() -> Steps[FetchResponse]:
-        found, _ = yield from collector.read()
-        return (yield from answer(found))
-
-    found, enough = yield from collector.read()
-    if collector.remote_reads:
-        return _remote_fetch(services, collector, found, answer)
-    if enough:
-        return (yield from answer(found))
-    return FetchWait(
-        finder.found,
-        available_bytes=_size_of(found),
-        min_bytes=limits.min_bytes,
-        max_wait_ms=limits.max_wait_ms,
-        answer=read_again,
-        loop=asyncio.get_running_loop(),
-        slices=slices,
-    )
+    selector = replica_selector(config, request.rack_id, services.metadata.image.brokers)
+    remote_records = None if services.tiering is None else services.tiering.reader
+    collector = Collector(session, limits, _Consumer(services, context), selector, remote_records)
+    response = yield from _answer(services, context, collector)
+    if response is None:
+        return FetchWait(collector, partial(_answer, services, context, collector), services.waiting_fetches)
+    session.request_ended()
+    return response
 
 
-def _remote_fetch(
-    services: Services,
-    collector: Collector,
-    found: list[PartitionData],
-    answer: Callable[[list[PartitionData]], Steps[FetchResponse]],
-) -> RemoteFetch:
-    """The deferred response to a fetch for which some records are only in object storage."""
-
-    def answer_with_remote() -> Steps[FetchResponse]:
-        yield from collector.convert_remote()
-        return (yield from answer(found))
-
-    assert collector.remote_records is not None, "it found them"
-    size, limits = _size_of(found), collector.limits
-    return RemoteFetch(
-        collector.remote_reads,
-        collector.remote_records,
-        isolation=limits.isolation,
-        max_bytes=max(0, limits.max_bytes - size),
-        is_first=size == 0,
-        max_wait_ms=services.config.remote_fetch_max_wait_ms,
-        answer=answer_with_remote,
-        slices=services.slices,
-    )
+def _answer(services: Services, context: RequestContext, collector: Collector) -> Steps[FetchResponse | None]:
+    """Read, and build the response. None if the fetch must wait."""
+    found = yield from collector.read()
+    if found is None:
+        return None
+    if services.quotas.are_set:
+        size_bytes = sum(len(data.records) for data in found.values() if data.records)
+        if throttle_ms := services.quotas.fetch_throttle_ms(context.session, size_bytes):
+            session_id = services.fetch_sessions.throttled(collector.session)
+            return FetchResponse(throttle_time_ms=throttle_ms, session_id=session_id)
+    response = yield from collector.session.respond(found)
+    if collector.has_errors and context.api_version >= CURRENT_LEADER_MIN_VERSION:
+        yield from _add_leader_hints(services, context, response)
+    return response
 
 
-def _size_of(found: list[PartitionData]) -> int:
-    return sum(len(data.records) for data in found if data.records)
+class _Consumer:
+    """Looks up the partitions of a fetch by topic name or id, and checks the READ permission."""
 
-
-class _Finder:
-    """Looks up the partitions of a fetch by topic name or id, checks the READ permission, and adds them to `found`."""
+    __slots__ = ("_context", "_services")
 
     def __init__(self, services: Services, context: RequestContext) -> None:
         self._services = services
         self._context = context
-        # Each partition's `committed_bytes` at its lookup. A waiting fetch counts new bytes from there.
-        self.found: dict[Partition, int] = {}
 
-    def __call__(self, target: FetchTarget) -> Partition:
-        partition = self._find(target)
-        self.found[partition] = partition.committed_bytes
-        return partition
-
-    def _find(self, target: FetchTarget) -> Partition:
+    def find(self, target: FetchTarget) -> Partition:
         services, topic = self._services, target.topic
         if isinstance(topic, str):
             if services.authorizer is not None:
@@ -194,34 +178,8 @@ class _Finder:
                 require(services, self._context, READ_TOPIC, known.name)
         return find_by_id(services, topic, target.request.partition)
 
-
-def _response(
-    session: FetchSession | None, targets: list[FetchTarget], found: list[PartitionData]
-) -> Steps[FetchResponse]:
-    """The partitions in the order in which they were read. Neighbours of the same topic share an entry.
-
-    Within a session, only partitions with new records or changed state are returned."""
-    response = FetchResponse(session_id=session.session_id if session is not None else NO_SESSION)
-    last_topic: str | bytes | None = None
-    for target, data in zip(targets, found, strict=True):
-        yield
-        if session is not None:
-            if session.epoch > 1 and not target.has_changed(data):
-                continue
-            target.sent(data)
-            if data.records and (target.topic, data.partition_index) in session.targets:
-                session.sent_records(target)
-        if target.topic != last_topic:
-            last_topic = target.topic
-            response.responses.append(_topic(last_topic))
-        response.responses[-1].partitions.append(data)
-    return response
-
-
-def _topic(topic: str | bytes) -> FetchableTopicResponse:
-    if isinstance(topic, str):
-        return FetchableTopicResponse(topic=topic)
-    return FetchableTopicResponse(topic_id=topic)
+    def permissions(self) -> object:
+        return permissions_of(self._services, self._context)
 
 
 def _add_leader_hints(services: Services, context: RequestContext, response: FetchResponse) -> Steps[None]:

@@ -171,12 +171,13 @@ class Dispatcher:
         _update_client_id(connection, header)
         context = RequestContext(key, version, header.correlation_id, connection.session)
         decoding: asyncio.Future[tuple[Any, int]] | None = None
+        request = None if route.api.split is None else route.api.split(version, frame, position)
         try:
             # Extra bytes after the message are ignored, as in Kafka. librdkafka sends three extra bytes when it
             # requests all topics (Metadata v9 and newer).
-            if len(frame) <= DECODED_AT_ONCE_BYTES_MAX:
+            if request is None and len(frame) <= DECODED_AT_ONCE_BYTES_MAX:
                 request, _ = route.decode(frame, position)
-            else:
+            elif request is None:
                 decoding = self._slices.start(sliced_decoder(route.api.request, version)(frame, position))
                 if decoding.done():
                     request, _ = decoding.result()

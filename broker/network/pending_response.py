@@ -6,9 +6,9 @@ import asyncio
 import struct
 from typing import Any, Protocol
 
-from millstream.broker.event_loop.slices import Steps
+from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, Session
+from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, PartlyEncoded, Session
 from millstream.protocol.encoding import Detached, SlicedEncoder
 from millstream.protocol.encoding import Encoder as MessageEncoder
 
@@ -81,7 +81,10 @@ class PendingResponse:
         else:
             out = self._header()
             detached: list[Detached] = []
-            self.encode(response, out, detached)
+            if isinstance(response, PartlyEncoded):
+                finish(response.encode(self.encode, out, detached))
+            else:
+                self.encode(response, out, detached)
             self._finish(out, detached)
         self.connection.response_ready()
 
@@ -105,7 +108,11 @@ class PendingResponse:
             self._finish(out, [(len(out), shared)])
             self.connection.response_ready()
             return
-        for _ in encode(response, out, detached):
+        if isinstance(response, PartlyEncoded):
+            steps = response.encode(self.encode, out, detached)
+        else:
+            steps = encode(response, out, detached)
+        for _ in steps:
             if len(out) > RESPONSE_BYTES_MAX:
                 self._refuse_size()
                 return

@@ -40,6 +40,8 @@ class Api:
     begin_fast: BeginFast | None = None
     # Returns the class of the pending responses of a version, for requests that `handle` serves.
     pending_response: Callable[[int], type[PendingResponse]] = lambda version: PendingResponse
+    # Gets the version, the frame and the start of the message. Returns a partly decoded request for `handle`, or None.
+    split: Callable[[int, memoryview, int], object | None] | None = None
 
     @property
     def request(self) -> type[Message]:

@@ -67,7 +67,7 @@ def _describe_partitions(partitions: PartitionTable) -> Iterator[str]:
 
 def _describe_waiters(partition: Partition) -> str:
     """A line about the requests that wait for the partition. Empty if there are none."""
-    waiting = {"fetch requests": partition.readers.subscriber_count}
+    waiting = {"fetch requests": partition.readers.waiting_count}
     if partition.leading is not None:
         waiting["writes waiting for replicas"] = len(partition.leading.committed)
     text = ", ".join(f"{count} {what}" for what, count in waiting.items() if count)

@@ -6,7 +6,7 @@ from functools import partial
 
 from millstream.broker import replication
 from millstream.broker.cluster import ClusterIdentity, Handover
-from millstream.broker.fetching import FetchSessions, ReplicaSessions
+from millstream.broker.fetching import FetchSessions, ReplicaSessions, WaitingFetches
 from millstream.broker.handler_support import Services
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import LogManager
@@ -65,6 +65,7 @@ def build_services(
         share_partitions_in_use=coordinators.share_partitions_in_use,
         connect=metadata.connection_to,
         fetch_sessions=FetchSessions(config.max_incremental_fetch_session_cache_slots, choose_id=choose_id),
+        waiting_fetches=WaitingFetches(core.loop, core.end_of_iteration, core.slices),
         replica_sessions=ReplicaSessions(
             choose_id=choose_id,
             loop=core.loop,

@@ -77,7 +77,8 @@ class Partition:
         self.is_truncating = False
         # Why the journal failed. Empty while it works.
         self._failure = ""
-        self.readers = WaitingReaders(self)
+        self.readers = WaitingReaders()
+        log.on_start_moved = self.readers.changed
         self._deletions = RecordDeletions(log, host.durability, self._least_log_start, self.readers.offsets_moved)
         # KIP-405: first offset and end of the records that can be read from object storage. None if it has none.
         self._remote_range: tuple[int, int] | None = None
@@ -108,6 +109,7 @@ class Partition:
         role = self.leading
         if role is not None:
             role.adopt(assigned, now_ms)
+            self.readers.changed()
         else:
             self.resign(ErrorCode.NOT_LEADER_OR_FOLLOWER)
             self.log.begin_leading()
@@ -423,7 +425,7 @@ class Partition:
         if high_watermark > self._high_watermark:
             self._high_watermark = high_watermark
             self._writer.committed_bytes.committed(high_watermark)
-            self.readers.notify_consumers()
+            self.readers.changed()
         if log.log_start_offset < log_start_offset <= log.log_end_offset:
             self._deletions.advance_log_start(log_start_offset)
 
@@ -445,6 +447,7 @@ class Partition:
         log = self.log
         self._writer.log_truncated()
         self._high_watermark = max(min(self._high_watermark, log.log_end_offset), log.log_start_offset)
+        self.readers.changed()
 
     def truncation_synced(self) -> None:
         self.is_truncating = False
@@ -485,6 +488,7 @@ class Partition:
 
         `start_offset` is None if it has none."""
         self._remote_range = None if start_offset is None else (start_offset, end_offset)
+        self.readers.changed()
 
     @property
     def has_committed_own_epoch(self) -> bool:

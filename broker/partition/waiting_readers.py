@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
-
-# The type `Partition`, which cannot be imported here because its module imports this one.
-P = TypeVar("P")
+from typing import Protocol
 
 
 class ReplicaReader(Protocol):
@@ -21,26 +17,44 @@ class ReplicaReader(Protocol):
     def role_ended(self) -> None: ...
 
 
-class WaitingReaders(Generic[P]):
-    """Fetches that wait until a partition has something new for them."""
-
-    __slots__ = ("_on_progress", "_partition", "_replicas")
-
-    def __init__(self, partition: P) -> None:
-        self._partition = partition
-        self._on_progress: dict[Callable[[P], None], None] = {}
-        self._replicas: list[ReplicaReader] = []
-
-    def subscribe(self, on_progress: Callable[[P], None]) -> None:
-        """Call `on_progress` when the high watermark moves or the role ends, until `unsubscribe`."""
-        self._on_progress[on_progress] = None
-
-    def unsubscribe(self, on_progress: Callable[[P], None]) -> None:
-        self._on_progress.pop(on_progress, None)
+class Watcher(Protocol):
+    """One partition in the session of a consumer."""
 
     @property
-    def subscriber_count(self) -> int:
-        return len(self._on_progress)
+    def is_waiting(self) -> bool:
+        """Whether a fetch of the session waits."""
+        ...
+
+    def partition_changed(self) -> None:
+        """The partition may be in the middle of the change, so it must be read later."""
+        ...
+
+
+class WaitingReaders:
+    """The sessions that read a partition."""
+
+    __slots__ = ("_replicas", "_watchers")
+
+    def __init__(self) -> None:
+        self._replicas: list[ReplicaReader] = []
+        self._watchers: dict[Watcher, None] = {}
+
+    def watch(self, watcher: Watcher) -> None:
+        """Notify `watcher` of the next change only. So a session that nobody reads costs producers nothing."""
+        self._watchers[watcher] = None
+
+    def unwatch(self, watcher: Watcher) -> None:
+        self._watchers.pop(watcher, None)
+
+    def changed(self) -> None:
+        """Notify the watchers. Call it whenever a consumer at the end of the log may get another response."""
+        watchers, self._watchers = self._watchers, {}
+        for watcher in watchers:
+            watcher.partition_changed()
+
+    @property
+    def waiting_count(self) -> int:
+        return sum(watcher.is_waiting for watcher in self._watchers)
 
     def add_replica(self, reader: ReplicaReader) -> None:
         """Notify `reader` when a follower can fetch something new, until `remove_replica`."""
@@ -50,14 +64,10 @@ class WaitingReaders(Generic[P]):
         if reader in self._replicas:
             self._replicas.remove(reader)
 
-    def notify_consumers(self) -> None:
-        for on_progress in tuple(self._on_progress):
-            on_progress(self._partition)
-
     def high_watermark_moved(self) -> None:
         """Notify consumers and followers. Hot path: runs once for each partition of a group commit."""
-        if self._on_progress:
-            self.notify_consumers()
+        if self._watchers:
+            self.changed()
         for reader in self._replicas:
             reader.offsets_moved()
 
@@ -70,6 +80,6 @@ class WaitingReaders(Generic[P]):
             reader.log_grew()
 
     def role_ended(self) -> None:
-        self.notify_consumers()
+        self.changed()
         for reader in tuple(self._replicas):
             reader.role_ended()

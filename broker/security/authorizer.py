@@ -54,6 +54,8 @@ class Authorizer:
         self._writable: dict[tuple[str, str], set[bytes]] = {}
         self._writable_count = 0
         self._names_hosts = False
+        # Decisions stay the same until this number changes.
+        self.update_count = 0
 
     def update(self, acls: frozenset[Acl]) -> None:
         if acls is self._acls:
@@ -64,6 +66,7 @@ class Authorizer:
         for acl in acls - former:
             self._entries[acl.resource].add(acl)
         self._acls = acls
+        self.update_count += 1
         self._names_hosts = any(acl.host != WILDCARD for acl in acls)
         self._decisions.clear()
         self._writable.clear()

@@ -24,10 +24,12 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE, GroupConfig
 from millstream.broker.event_loop.background import growing_pause_s, in_worker
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX
+from millstream.broker.log import awaited
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.platform.clock import Clock
 from millstream.broker.share_coordinator.records import SharePartitionId
@@ -290,8 +292,8 @@ class DeadLetters:
             elif offset < partition.log_start_offset:
                 return _Originals(offset, partition.log_start_offset)
             else:
-                read_here = partition.read(offset, max_bytes=1, isolation=isolation, at_least_one_batch=True)
-                data = read_here.records.records
+                read_here = partial(partition.read, offset, max_bytes=1, isolation=isolation, at_least_one_batch=True)
+                data = (await awaited(partition.log.without_blocking(read_here))).records.records
                 require_intact(partition.log, data, offset, 1)
             for position, header in iterate_batches(data):
                 if header.next_offset <= offset:

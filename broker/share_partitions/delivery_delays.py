@@ -268,7 +268,7 @@ class DeliveryDelays:
             assert offset is not None
             data, aborted = self._log.read(offset, self._config, max_bytes=READ_BYTES, at_least_one_batch=True)
             if not data:
-                return  # The records may be in object storage. Members are notified when that read ends.
+                return  # The records may be on the disk or in object storage. Members are notified when that read ends.
             hidden = set(scan(data, offset, aborted, records_max=sys.maxsize).hidden) if aborted else set()
             if await self._slices.run(self._check_batches(data, offset, hidden)):
                 self._on_free()

@@ -9,6 +9,7 @@ from itertools import takewhile
 from typing import Protocol
 
 from millstream.broker.event_loop.slices import Slices, Steps, finish
+from millstream.broker.fetching import News
 from millstream.broker.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.broker.request import Deferred
@@ -42,6 +43,10 @@ DAMAGE_WAIT_MS = 1000
 class FetchSender(Sender, Protocol):
     def complete(self, response: ShareFetchResponse, record_bytes: int) -> None:
         """Finish a response: add its throttle time, and the current leaders of partitions."""
+        ...
+
+    def permissions(self) -> object:
+        """A value that stays equal as long as the sender's permissions need no further check."""
         ...
 
 
@@ -78,7 +83,7 @@ class FetchCall:
         self._errors: dict[TopicIdPartition, KafkaError] = {}
 
     async def run(self, max_wait_ms: int) -> ShareFetchResponse | Deferred:
-        """Read the partitions of the session. Waits if there are no records, acknowledgements or errors to return."""
+        """Read the partitions with news. Waits if there are no records, acknowledgements or errors to return."""
         wait_until_ms = self._clock.monotonic_ms() + max_wait_ms
         partitions = await self._slices.run(self._find_partitions())
         # Stop opening share partitions once the session has ended, because nothing would close them.
@@ -95,9 +100,14 @@ class FetchCall:
             left_ms = min(left_ms, DAMAGE_WAIT_MS)
         if self._has_news or left_ms <= 0 or self._session.has_ended:
             return await self._slices.run(self.response())
-        return WaitingFetch(
-            opened, read=self._read_now, answer=lambda: finish(self.response()), max_wait_ms=left_ms, loop=self._loop
+        news, watches = self._session.news, self._session.watches
+        waiting = WaitingFetch(
+            news, read=self._read_now, answer=lambda: finish(self.response()), max_wait_ms=left_ms, loop=self._loop
         )
+        for key in news:
+            if key in watches and watches[key].has_changed and key not in self._errors:  # during a pause of the read
+                waiting.wake(key)
+        return waiting
 
     @property
     def _has_news(self) -> bool:
@@ -107,7 +117,7 @@ class FetchCall:
 
     def _find_partitions(self) -> Steps[Sequence[Partition]]:
         partitions = []
-        for topic_partition in self._session.in_turn():
+        for topic_partition in self._session.in_turn(self._sender.permissions()):
             try:
                 partitions.append(self._sender.find(*topic_partition))
             except KafkaError as error:
@@ -120,10 +130,12 @@ class FetchCall:
         for share_partition in share_partitions:
             if self._session.has_ended:
                 return  # Records acquired after the end of the session would not be released.
+            topic_partition = (share_partition.identity.topic_id, share_partition.identity.index)
+            self._session.watch(topic_partition, share_partition)
             if not share_partition.loaded.done():
                 continue  # The share partition is still loading. A later request gets its records.
-            topic_partition = (share_partition.identity.topic_id, share_partition.identity.index)
             try:
+                self._sender.find(*topic_partition)  # The permission may have been revoked during a wait.
                 fetched = share_partition.fetch(self._session.member_id, self._limits)
             except KafkaError as error:
                 self._errors[topic_partition] = error.with_traceback(None)
@@ -135,6 +147,8 @@ class FetchCall:
                 if fetched.acquired:
                     self._fetched[topic_partition] = fetched
                     self._errors.pop(topic_partition, None)  # The log was repaired while the request waited.
+                elif share_partition.is_quiet:
+                    self._session.news.pop(topic_partition, None)
             yield
         if held_max is not None and self._fetched and not self._limits.records:
             session, now_ms = self._session, self._clock.monotonic_ms()
@@ -161,8 +175,10 @@ class FetchCall:
         self._limits.records, self._limits.is_strict = max(0, min(self._records_asked, limit - held)), True
         return held + self._limits.records
 
-    def _read_now(self, share_partitions: Collection[SharePartition]) -> bool:
-        finish(self._read(share_partitions))
+    def _read_now(self, keys: Collection[TopicIdPartition]) -> bool:
+        watches = self._session.watches
+        if not self._session.has_ended:
+            finish(self._read([watches[key].share_partition for key in keys if key in watches]))
         return self._has_news or self._session.has_ended
 
     def response(self) -> Steps[ShareFetchResponse]:
@@ -204,10 +220,10 @@ class FetchCall:
 def refused_later(error: KafkaError, max_wait_ms: int, loop: asyncio.AbstractEventLoop) -> Deferred:
     """Refuse a request when its waiting time is over. Otherwise, the client would repeat it at once."""
     response = ShareFetchResponse(error_code=error.code, error_message=error.message)
-    return WaitingFetch((), read=_nothing_to_read, answer=lambda: response, max_wait_ms=max_wait_ms, loop=loop)
+    return WaitingFetch(News(), read=_nothing_to_read, answer=lambda: response, max_wait_ms=max_wait_ms, loop=loop)
 
 
-def _nothing_to_read(_: Collection[SharePartition]) -> bool:
+def _nothing_to_read(_: Collection[TopicIdPartition]) -> bool:
     return False
 
 
@@ -217,13 +233,13 @@ class WaitingFetch(Deferred):
     `read` tries to get records from some of the partitions, and returns whether the response can be sent. `answer`
     returns the response."""
 
-    __slots__ = ("_answer", "_by_partition", "_loop", "_read", "_reading", "_timer", "_woken")
+    __slots__ = ("_answer", "_loop", "_news", "_read", "_reading", "_timer", "_woken")
 
     def __init__(
         self,
-        share_partitions: Sequence[SharePartition],
+        news: News[TopicIdPartition],
         *,
-        read: Callable[[Collection[SharePartition]], bool],
+        read: Callable[[Collection[TopicIdPartition]], bool],
         answer: Callable[[], object],
         max_wait_ms: float,
         loop: asyncio.AbstractEventLoop,
@@ -232,24 +248,15 @@ class WaitingFetch(Deferred):
         self._read = read
         self._answer = answer
         self._loop = loop
-        self._by_partition = {each.partition: each for each in share_partitions}
+        self._news = news
         # Share partitions that may have records now.
-        self._woken: dict[SharePartition, None] = {}
+        self._woken: dict[TopicIdPartition, None] = {}
         self._reading: asyncio.Handle | None = None
         self._timer = loop.call_later(max(max_wait_ms, 0) / 1000, self._end)
-        for partition, share_partition in self._by_partition.items():
-            partition.readers.subscribe(self._on_progress)
-            share_partition.subscribe(self._on_free)
-            if len(share_partitions) > PARTITIONS_AT_ONCE:
-                # The first read of so many partitions may have yielded to the event loop, and records may have arrived
-                # before the subscriptions above. So read each partition again.
-                self._on_free(share_partition)
+        news.on_added = self.wake
 
-    def _on_progress(self, partition: Partition) -> None:
-        self._on_free(self._by_partition[partition])
-
-    def _on_free(self, share_partition: SharePartition) -> None:
-        self._woken[share_partition] = None
+    def wake(self, key: TopicIdPartition) -> None:
+        self._woken[key] = None
         if self._reading is None:
             # Read in the next event-loop iteration, because the caller is still changing the partition's state.
             self._reading = self._loop.call_soon(self._read_woken)
@@ -257,8 +264,8 @@ class WaitingFetch(Deferred):
     def _read_woken(self) -> None:
         self._reading = None
         some = list(self._woken)[:PARTITIONS_AT_ONCE]
-        for share_partition in some:
-            del self._woken[share_partition]
+        for key in some:
+            del self._woken[key]
         if self._read(some):
             self._end()
         elif self._woken:
@@ -282,7 +289,4 @@ class WaitingFetch(Deferred):
         self._timer.cancel()
         if self._reading is not None:
             self._reading.cancel()
-        for partition, share_partition in self._by_partition.items():
-            partition.readers.unsubscribe(self._on_progress)
-            share_partition.unsubscribe(self._on_free)
-        self._by_partition = {}
+        self._news.stop_notifying(self.wake)

@@ -221,7 +221,7 @@ class _DueTimes:
         self._arrived.clear()
         data, aborted = self._log.read(offset, config, max_bytes=READ_BYTES, at_least_one_batch=True)
         if not data:
-            if self._log.remote is not None and self._log.remote.covers(offset):
+            if self._log.is_loading or (self._log.remote is not None and self._log.remote.covers(offset)):
                 await self._arrived.wait()
                 return offset - 1
             # The log has no records at these offsets, because compaction has removed them. Count them as read.

@@ -11,10 +11,13 @@ import sys
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import partial
 
 from millstream.broker.config.group_configs import GroupConfig
-from millstream.broker.log import AbortedTransaction, PartitionLog, TimestampOffset, is_damaged_at
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.log import AbortedTransaction, ColdRead, NotCached, PartitionLog, TimestampOffset, is_damaged_at
 from millstream.broker.partition import IsolationLevel, Partition, RemoteBatches, RemoteRecords
 from millstream.broker.share_partitions.record_locks import Acquired
 from millstream.broker.share_partitions.record_ranges import Span
@@ -27,6 +30,7 @@ from millstream.protocol.records import (
     iterate_checked_batches,
     read_control_type,
 )
+from millstream.wal import StorageError
 
 # The size of one read. A fetch continues until it has enough records.
 READ_BYTES = 256 * 1024
@@ -43,8 +47,8 @@ _SECONDS = (86_400, 3_600, 60, 1)
 class LogReader:
     """Reads the log of one partition.
 
-    `on_read` is called when records from object storage have arrived. Without tiered storage, `remote_records` is
-    None."""
+    `on_read` is called when records from the disk or from object storage have arrived. Without tiered storage,
+    `remote_records` is None."""
 
     def __init__(
         self,
@@ -55,6 +59,10 @@ class LogReader:
         loop: asyncio.AbstractEventLoop,
     ) -> None:
         self._partition = partition
+        self._on_read = on_read
+        self._cold: ColdRead | None = None
+        # Whether a thread brings records into the page cache. Reads return nothing meanwhile.
+        self.is_loading = False
         self.remote = None
         if remote_records is not None:
             self.remote = RemoteReads(remote_records, partition, on_read=on_read, loop=loop)
@@ -77,6 +85,27 @@ class LogReader:
             if batches is None or (len(batches.records) > max_bytes and not at_least_one_batch):
                 return b"", ()
             return batches.records, batches.aborted
+        log = self._partition.log
+        read = partial(self._read_log, offset, isolation, max_bytes, at_least_one_batch, records_max)
+        if log.is_recent(offset):
+            return read()
+        if self.is_loading:
+            return b"", ()
+        cold, self._cold = self._cold or ColdRead(), None
+        try:
+            return cold.attempt(log.disk, read)
+        except NotCached:
+            self._cold, self.is_loading = cold, True
+            cold.load().add_done_callback(self._loaded)
+            return b"", ()
+
+    def _loaded(self, _: asyncio.Future[None]) -> None:
+        self.is_loading = False
+        self._on_read()
+
+    def _read_log(
+        self, offset: int, isolation: IsolationLevel, max_bytes: int, at_least_one_batch: bool, records_max: int
+    ) -> tuple[bytes | memoryview, Sequence[AbortedTransaction]]:
         read = self._partition.read(
             offset, max_bytes=max_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
         ).records
@@ -95,6 +124,11 @@ class LogReader:
             return end_offset
         found = partition.log.offset_for_timestamp(now_ms - duration_ms(reset), max_offset=end_offset)
         return end_offset if found is None else found.offset
+
+    def cache_first_offset(self, config: GroupConfig, now_ms: int) -> Steps[None]:
+        """Bring what `first_offset` reads into the page cache."""
+        with suppress(StorageError):  # `first_offset` raises it again
+            yield from self._partition.log.without_blocking(partial(self.first_offset, config, now_ms))
 
     def search_remote(self, config: GroupConfig, now_ms: int) -> asyncio.Future[TimestampOffset | None] | None:
         """Like `first_offset`, in the remote segments. None if no search is necessary."""

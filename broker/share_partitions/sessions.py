@@ -13,15 +13,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol, TypeAlias
 
 from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.fetching import News
 from millstream.broker.partition import Partition
 from millstream.broker.request import Session
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.record_locks import REJECT, RENEW, Acknowledgement
+from millstream.broker.share_partitions.share_partition import SharePartition
 from millstream.broker.share_partitions.table import SharePartitionTable
+from millstream.broker.share_partitions.watch import ShareWatch
 from millstream.protocol import TopicIdPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_fetch
@@ -58,12 +61,42 @@ class ShareSession:
     has_ended: bool = False
     # The partitions that the last request has added. Its response lists them, even without records or errors.
     added: Collection[TopicIdPartition] = ()
+    # The partitions that a fetch reads: all but those whose records are finished.
+    news: News[TopicIdPartition] = field(default_factory=News)
+    watches: dict[TopicIdPartition, ShareWatch] = field(default_factory=dict)
+    _permissions: object = None
 
-    def in_turn(self) -> list[TopicIdPartition]:
-        """The partitions. Each request starts with another one, so that all of them are read equally often."""
-        partitions = list(self.partitions)
+    def __post_init__(self) -> None:
+        self.news.update(self.partitions)
+
+    def in_turn(self, permissions: object = None) -> list[TopicIdPartition]:
+        """The partitions with news, or all if the member's `permissions` have changed.
+
+        Each request starts with another one, so that all of them are read equally often."""
+        if permissions != self._permissions:
+            self._permissions = permissions
+            self.news.update(self.partitions)
+        partitions = list(self.news)
         begin = self.epoch % len(partitions) if partitions else 0
         return partitions[begin:] + partitions[:begin]
+
+    def watch(self, key: TopicIdPartition, share_partition: SharePartition) -> None:
+        if (former := self.watches.get(key)) is not None:
+            former.stop()
+        if key in self.partitions:
+            self.watches[key] = ShareWatch(share_partition, key, self.news)
+
+    def forget(self, key: TopicIdPartition) -> None:
+        self.partitions.pop(key, None)
+        self.news.pop(key, None)
+        if (watch := self.watches.pop(key, None)) is not None:
+            watch.stop()
+
+    def end(self) -> None:
+        self.has_ended = True
+        watches, self.watches = self.watches, {}
+        for watch in watches.values():
+            watch.partition_changed()  # this also ends a fetch that waits
 
 
 class ShareSessions:
@@ -99,7 +132,7 @@ class ShareSessions:
         if len(named) > PARTITIONS_FREE and self._partition_count + len(named) > PARTITIONS_MAX:
             raise _too_many_partitions()
         if former is not None:
-            former.has_ended = True
+            former.end()
         session = self._sessions[key] = ShareSession(group_id, member_id, named, connection, added=tuple(named))
         connection.when_disconnected(key, lambda: self.end(session))
         return session
@@ -131,8 +164,9 @@ class ShareSessions:
         former_count = len(session.partitions)
         new = dict.fromkeys([partition for partition in added if partition not in session.partitions])
         session.partitions.update(new)
+        session.news.update(new)
         for partition in forgotten:
-            session.partitions.pop(partition, None)
+            session.forget(partition)
             new.pop(partition, None)
         session.added = new
         if len(session.partitions) > max(former_count, PARTITIONS_FREE) and self._partition_count > PARTITIONS_MAX:
@@ -149,7 +183,7 @@ class ShareSessions:
         key = (session.group_id, session.member_id)
         if self._sessions.get(key) is session:
             del self._sessions[key]
-            session.has_ended = True
+            session.end()
             session.connection.forget_callback(key)
             self._on_ended(session)
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import shared
-from millstream.broker.event_loop.slices import Slices
+from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.log import TimestampOffset
 from millstream.broker.partition import Partition, RemoteRecords
 from millstream.broker.platform.clock import Clock
@@ -168,6 +168,11 @@ class SharePartition:
             return None
         return self._log.search_remote(self._config(), self._clock.now_ms())
 
+    def cache_start(self, stored: ReadShareGroupStateResponsePartitionResult) -> Steps[None]:
+        """Keep `load` from waiting for the disk when it chooses the start of a new group."""
+        if not stored.error_code and stored.start_offset == NO_START_OFFSET:
+            yield from self._log.cache_first_offset(self._config(), self._clock.now_ms())
+
     def load(
         self, stored: ReadShareGroupStateResponsePartitionResult, first_remote: TimestampOffset | None = None
     ) -> None:
@@ -267,6 +272,11 @@ class SharePartition:
         if fetched.acquired:
             self._schedule_unlocking()
         return fetched
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether all records are finished, so that no fetch gets any until the partition changes."""
+        return self.error is ErrorCode.NONE and self._locks.start_offset >= self.partition.high_watermark
 
     def held_by(self, member_id: str) -> int:
         """The number of records that the member has not acknowledged yet."""

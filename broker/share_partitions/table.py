@@ -214,6 +214,7 @@ def _load_all(
     stored: Mapping[TopicIdPartition, ReadShareGroupStateResponsePartitionResult],
 ) -> Steps[None]:
     for topic_partition, share_partition in by_partition.items():
+        yield from share_partition.cache_start(stored[topic_partition])
         search = share_partition.search_remote(stored[topic_partition])
         if search is None:
             share_partition.load(stored[topic_partition])

@@ -18,11 +18,12 @@ from typing import Any
 from millstream.broker.extensions.faults.refusals import refusal
 from millstream.broker.extensions.faults.rules import FaultAction, FaultRule, FaultRules
 from millstream.broker.handler_support.calls import call
-from millstream.broker.network import Api, BeginFast
+from millstream.broker.network import Api
 from millstream.broker.request import CloseConnection, Deferred, EncodedResponse, RequestContext
 from millstream.protocol import decode
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.fetch_bytes import SplitFetch
 from millstream.protocol.messages.fetch import FetchResponse
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataResponse
 
@@ -54,7 +55,8 @@ class Faults:
             key: replace(
                 api,
                 handle=partial(self._handle, api),
-                begin_fast=None if api.begin_fast is None else partial(self._begin_fast, api.begin_fast),
+                begin_fast=None if api.begin_fast is None else partial(self._unless_rules_exist, api.begin_fast),
+                split=None if api.split is None else partial(self._unless_rules_exist, api.split),
             )
             for key, api in apis.items()
         }
@@ -63,10 +65,12 @@ class Faults:
         """Close the connections of all requests that are held."""
         self._stopping.set()
 
-    def _begin_fast(self, begin: BeginFast, *arguments: Any) -> Any:
-        return None if self._rules.exist() else begin(*arguments)
+    def _unless_rules_exist(self, shortcut: Callable[..., Any], *arguments: Any) -> Any:
+        return None if self._rules.exist() else shortcut(*arguments)
 
     def _handle(self, api: Api, services: Any, context: RequestContext, request: Any) -> Any:
+        if isinstance(request, SplitFetch):  # there were no rules when it arrived
+            return api.handle(services, context, request)
         software = request.client_software_name if api.key is ApiKey.API_VERSIONS else ""
         if OWN_SOFTWARE in (software, context.session.client_software_name) or not self._rules.exist():
             return api.handle(services, context, request)

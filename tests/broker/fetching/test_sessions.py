@@ -7,14 +7,9 @@ import itertools
 import pytest
 
 from millstream.broker.event_loop.slices import finish
+from millstream.broker.fetching import FetchSession, FetchTarget
 from millstream.broker.fetching import sessions as fetch_sessions
-from millstream.broker.fetching.sessions import (
-    EVICTABLE_AFTER_MS,
-    PARTITIONS_FREE,
-    FetchSession,
-    FetchSessions,
-    FetchTarget,
-)
+from millstream.broker.fetching.sessions import EVICTABLE_AFTER_MS, PARTITIONS_FREE, FetchSessions
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
     FINAL_EPOCH,
@@ -50,7 +45,8 @@ def sessions(slots: int = 2) -> FetchSessions:
 def opened(
     cache: FetchSessions, request: FetchRequest, version: int, now_ms: int, principal: str = "User:alice"
 ) -> tuple[FetchSession | None, list[FetchTarget]]:
-    return finish(cache.open(request, version, now_ms, principal))
+    session = finish(cache.open(request, version, now_ms, principal))
+    return session if session.session_id else None, session.to_read(None)
 
 
 def indexes(targets: list[FetchTarget]) -> list[int]:
@@ -106,7 +102,7 @@ def test_partition_moves_to_the_end_when_its_records_were_sent() -> None:
     cache = sessions()
     session, targets = opened(cache, request(0, 1), VERSION, 0)
     assert session is not None
-    session.sent_records(targets[0])
+    finish(session.respond({targets[0]: PartitionData(records=b"x")}))
     _, targets = opened(cache, request(session_id=100, epoch=1), VERSION, 0)
     assert indexes(targets) == [1, 0]
 
@@ -149,13 +145,15 @@ def test_only_an_unused_session_is_evicted_when_all_slots_are_taken() -> None:
 
 
 def test_partition_has_changed_only_with_records_errors_or_moved_offsets() -> None:
-    target = FetchTarget("t", FetchPartition(partition=0))
-    empty = PartitionData(high_watermark=5, last_stable_offset=5, log_start_offset=0, records=b"")
-    assert target.has_changed(empty)
-    target.sent(empty)
-    assert not target.has_changed(empty)
-    assert target.has_changed(PartitionData(high_watermark=6, last_stable_offset=6, log_start_offset=0, records=b""))
-    assert target.has_changed(PartitionData(high_watermark=5, last_stable_offset=5, log_start_offset=0, records=b"x"))
-    failed = PartitionData(high_watermark=-1, error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER, records=b"")
-    target.sent(failed)
-    assert target.has_changed(failed)
+    session, (target,) = opened(sessions(), request(0), VERSION, 0)
+
+    def is_sent(**fields) -> bool:
+        return bool(finish(session.respond({target: PartitionData(**fields)})).responses)
+
+    assert is_sent(high_watermark=5)
+    assert not is_sent(high_watermark=5)
+    assert is_sent(high_watermark=6)
+    assert is_sent(high_watermark=6, records=b"x")
+    for _ in range(2):
+        assert is_sent(high_watermark=-1, error_code=ErrorCode.NOT_LEADER_OR_FOLLOWER)
+    assert is_sent(high_watermark=6)

@@ -87,7 +87,7 @@ def test_records_before_a_known_damage_are_delivered():
 class Sender:
     def __init__(self, partition):
         self.find = lambda *_: partition
-        self.complete = lambda *_: None
+        self.complete = self.permissions = lambda *_: None
 
 
 @pytest.mark.parametrize("is_repaired", [False, True])

@@ -6,9 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from millstream.broker.event_loop.slices import Steps
-from millstream.broker.fetching import FetchWait
+from millstream.broker.event_loop.loop_iteration import EndOfIteration
+from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.fetching import Collector, FetchLimits, FetchSession, FetchWait, WaitingFetches
 from millstream.broker.network import Api
+from millstream.broker.partition import IsolationLevel
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
@@ -58,7 +60,9 @@ class ManualResponses(Served):
             yield
             return FetchResponse()
 
-        return FetchWait({}, available_bytes=0, min_bytes=1, max_wait_ms=600_000, answer=answer, loop=loop)
+        limits = FetchLimits(4, IsolationLevel.READ_UNCOMMITTED, min_bytes=1, max_bytes=1, max_wait_ms=600_000)
+        fetches = WaitingFetches(loop, EndOfIteration(loop), Slices(loop, now_ms=lambda: 0))
+        return FetchWait(Collector(FetchSession(0, False, ""), limits, None), answer, fetches)
 
     def handle_api_versions(self, services: object, context: RequestContext, request: Any) -> ApiVersionsResponse:
         self.requests.append(f"api_versions {context.correlation_id}")

@@ -16,9 +16,9 @@ from typing import Any
 
 from simulation import SimulatedFilesystem
 
-from millstream.broker.durability import Committer
+from millstream.broker.durability import Committer, PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.fetching import FetchSessions
+from millstream.broker.fetching import FetchSessions, WaitingFetches
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable
 from millstream.broker.request import Deferred, RequestContext, Session
@@ -33,9 +33,9 @@ _KEY_OF = {message: key for key, message in REQUESTS.items()}
 class DataNode:
     """`answers` contains the responses of deferred requests, in the order in which they completed."""
 
-    def __init__(self, metadata: MetadataNode) -> None:
+    def __init__(self, metadata: MetadataNode, *, filesystem: Any = None, has_journal: bool = True) -> None:
         self.metadata = metadata
-        self.disk = SimulatedFilesystem(seed=1)
+        self.disk = filesystem or SimulatedFilesystem(seed=1)
         self.answers: list[object] = []
         self.services = services_of(metadata)
         logs = LogManager(self.disk, "data/logs")
@@ -50,7 +50,7 @@ class DataNode:
         self.partitions = PartitionTable(
             logs,
             node_id=NODE_ID,
-            durability=self.committer,
+            durability=self.committer if has_journal else PageCache(loop=metadata.loop),
             clock=self.services.clock,
             end_of_iteration=self.end_of_iteration,
             log_config_of=lambda topic: LogConfig(),
@@ -62,6 +62,7 @@ class DataNode:
         self.services.logs = logs
         ids = itertools.count(1)
         self.services.fetch_sessions = FetchSessions(10, choose_id=lambda: next(ids))
+        self.services.waiting_fetches = WaitingFetches(metadata.loop, self.end_of_iteration, metadata.slices)
         metadata.publisher.subscribe(self.partitions.on_metadata_update)
         self.partitions.set_aside_strays(metadata.image)
 

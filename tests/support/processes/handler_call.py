@@ -54,6 +54,7 @@ def services_of(node: MetadataNode) -> Services:
         share_partitions_in_use=absent,
         connect=absent,
         fetch_sessions=absent,
+        waiting_fetches=absent,
         replica_sessions=absent,
         quorum=node.quorum,
         members=absent,

@@ -1,0 +1,222 @@
+"""The partitions of one consumer, and what it already knows about them.
+
+Each partition of a session is in one of two states:
+
+| state | meaning | ends when |
+|---|---|---|
+| in `news` | every fetch reads it | a read finds no error, and no records after the fetch offset |
+| quiet | no fetch reads it | the partition, its part of the request, or the consumer's permissions change |
+
+Partitions are read in the order of their ranks. One whose records were sent moves to the end, so that a busy partition
+does not starve the others.
+"""
+
+from __future__ import annotations
+
+import weakref
+from operator import attrgetter
+from typing import NamedTuple
+
+from millstream.broker.event_loop.slices import Steps
+from millstream.broker.fetching.news import News
+from millstream.broker.partition import Partition
+from millstream.protocol.messages.fetch import (
+    NO_SESSION,
+    FetchableTopicResponse,
+    FetchPartition,
+    FetchRequest,
+    FetchResponse,
+    PartitionData,
+)
+
+# (topic, partition index). The topic is its name below v13, and its id from v13 on.
+PartitionKey = tuple[str | bytes, int]
+
+_rank = attrgetter("rank")
+
+
+class Counted(NamedTuple):
+    """The state of a partition when its bytes were last counted for `min_bytes`."""
+
+    committed_bytes: int
+    high_watermark: int
+    readable_end_offset: int
+    # Whether more records would not fit into the response.
+    is_full: bool
+
+
+class FetchTarget:
+    """One partition of a session. It implements `Watcher`, so the partition notifies it."""
+
+    __slots__ = (
+        "_news",
+        "_partition",
+        "counted",
+        "encoded",
+        "encoded_request",
+        "has_changed",
+        "rank",
+        "request",
+        "sent_offsets",
+        "topic",
+    )
+
+    def __init__(self, news: News[FetchTarget], topic: str | bytes, request: FetchPartition, rank: int) -> None:
+        self._news = news
+        self.topic = topic
+        self.request = request
+        self.rank = rank
+        # A weak reference, because a session that its client has left must not keep a deleted partition in memory.
+        self._partition: weakref.ref[Partition] | None = None
+        # Whether the partition has changed since the last `watch`.
+        self.has_changed = False
+        self.counted: Counted | None = None
+        # The high watermark, last stable offset and log start offset that the client knows.
+        self.sent_offsets: tuple[int, int, int] | None = None
+        # For `ConnectionSession`: the bytes of `request`, and those of the response while the partition is quiet.
+        self.encoded_request = self.encoded = b""
+
+    @property
+    def partition(self) -> Partition | None:
+        return None if self._partition is None else self._partition()
+
+    @property
+    def is_waiting(self) -> bool:
+        return self._news.on_added is not None
+
+    def watch(self, partition: Partition) -> None:
+        self._partition, self.has_changed = weakref.ref(partition), False
+        partition.readers.watch(self)
+
+    def unwatch(self) -> None:
+        if (partition := self.partition) is not None:
+            partition.readers.unwatch(self)
+        self._partition, self.has_changed = None, False
+
+    def partition_changed(self) -> None:
+        self.has_changed = True
+        self._news.add(self)
+
+
+# The result of reading each partition that is not quiet.
+Found = dict[FetchTarget, PartitionData]
+
+
+class FetchSession:
+    """A session of KIP-227. With the id NO_SESSION, it ends with its first request."""
+
+    def __init__(self, session_id: int, uses_topic_ids: bool, principal: str) -> None:
+        self.session_id = session_id
+        self.uses_topic_ids = uses_topic_ids
+        self.principal = principal
+        self.epoch = 1
+        self.last_used_ms = 0
+        self.targets: dict[PartitionKey, FetchTarget] = {}
+        self.news: News[FetchTarget] = News()
+        self.is_closed = False
+        # The quiet partitions whose offsets the client does not know yet.
+        self._unsent: Found = {}
+        self._last_rank = 0
+        self._view: object = None
+
+    # --- requests ------------------------------------------------------------------------------------------------
+
+    def update(self, request: FetchRequest) -> Steps[None]:
+        """Apply the added, changed and forgotten partitions. As in Kafka, one that is listed twice is read once."""
+        for topic in request.topics:
+            topic_key = topic.topic_id if self.uses_topic_ids else topic.topic
+            for partition in topic.partitions:
+                self._requested(topic_key, partition)
+                yield
+        for forgotten in request.forgotten_topics_data:
+            topic_key = forgotten.topic_id if self.uses_topic_ids else forgotten.topic
+            for index in forgotten.partitions:
+                self._forget((topic_key, index))
+                yield
+
+    def _requested(self, topic: str | bytes, request: FetchPartition) -> FetchTarget:
+        target = self.targets.get((topic, request.partition))
+        if target is None:
+            self._last_rank += 1
+            target = FetchTarget(self.news, topic, request, self._last_rank)
+            if self.is_closed:
+                return target
+            self.targets[topic, request.partition] = target
+        target.request = request
+        self.news[target] = None
+        return target
+
+    def _forget(self, key: PartitionKey) -> None:
+        target = self.targets.pop(key, None)
+        if target is not None:
+            target.unwatch()
+            self.news.pop(target, None)
+            self._unsent.pop(target, None)
+
+    def request_ended(self) -> None:
+        if self.session_id == NO_SESSION:
+            self.close()
+
+    def close(self) -> None:
+        self.is_closed = True
+        for target in self.targets.values():
+            target.unwatch()
+        self.targets.clear()
+        self.news.clear()
+        self._unsent.clear()
+
+    # --- reading -------------------------------------------------------------------------------------------------
+
+    def to_read(self, view: object) -> list[FetchTarget]:
+        """The partitions with news, in reading order.
+
+        `view` has all that a result depends on, besides the partition and its part of the request."""
+        if view != self._view:
+            self._view = view
+            self.news.update(dict.fromkeys(self.targets.values()))
+        return self._news_in_order() if len(self.news) > 1 else list(self.news)
+
+    def _news_in_order(self) -> list[FetchTarget]:
+        return sorted(self.news, key=_rank)
+
+    def became_quiet(self, target: FetchTarget, data: PartitionData) -> None:
+        """Stop reading a partition until it changes. `data` is its result until then."""
+        del self.news[target]
+        if target.sent_offsets != (data.high_watermark, data.last_stable_offset, data.log_start_offset):
+            self._unsent[target] = data
+        elif self._unsent:
+            self._unsent.pop(target, None)
+
+    def respond(self, found: Found) -> Steps[FetchResponse]:
+        """The response with all that the client does not know yet: records, errors and moved offsets."""
+        response = FetchResponse(session_id=self.session_id)
+        if self._unsent:
+            found, self._unsent = self._unsent | found, {}
+        for target in sorted(found, key=_rank):
+            data = found[target]
+            offsets = data.high_watermark, data.last_stable_offset, data.log_start_offset
+            if data.records:
+                target.rank = self._last_rank = self._last_rank + 1
+            elif offsets == target.sent_offsets and not is_urgent(data):
+                continue
+            # The first result after an error counts as a change, so the client gets the offsets again.
+            target.sent_offsets = None if data.error_code else offsets
+            add_partition(response, target.topic, data)
+            yield
+        return response
+
+
+def is_urgent(data: PartitionData) -> bool:
+    """Whether `data` must be sent at once: it has an error, a divergence or a redirection to another replica."""
+    return data.error_code != 0 or data.diverging_epoch.epoch != -1 or data.preferred_read_replica >= 0
+
+
+def add_partition(response: FetchResponse, topic: str | bytes, data: PartitionData) -> None:
+    """Append a partition to a response. Neighbours of the same topic share an entry."""
+    topics = response.responses
+    if isinstance(topic, str):
+        if not topics or topics[-1].topic != topic:
+            topics.append(FetchableTopicResponse(topic=topic))
+    elif not topics or topics[-1].topic_id != topic:
+        topics.append(FetchableTopicResponse(topic_id=topic))
+    topics[-1].partitions.append(data)

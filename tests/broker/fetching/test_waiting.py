@@ -1,0 +1,68 @@
+"""When a waiting fetch is answered."""
+
+from __future__ import annotations
+
+import pytest
+from support.fetching import Client, scene
+
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.records import ControlType
+
+KEYS = [("orders", index) for index in range(8)]
+KEY = KEYS[3]
+LONG_MS = 600_000
+
+
+@pytest.fixture(params=[False, True], ids=["full", "incremental"])
+def client(request):
+    with scene("orders", partitions=len(KEYS)) as node:
+        yield Client(node, KEYS, version=16, uses_session=request.param, is_committed=True)
+
+
+def write(client, key, size_bytes, producer_id=-1):
+    client.node.append(key, bytes(size_bytes), producer_id)
+    client.node.commit(key)
+
+
+@pytest.mark.parametrize("marker", [ControlType.COMMIT, ControlType.ABORT])
+@pytest.mark.parametrize("waits_first", [False, True])
+def test_records_of_a_transaction_count_for_min_bytes_when_it_ends(client, marker, waits_first) -> None:
+    if waits_first:
+        client.send(min_bytes=1000, max_wait_ms=LONG_MS)
+    write(client, KEY, 2000, producer_id=1)
+    if not waits_first:
+        client.send(min_bytes=1000, max_wait_ms=LONG_MS)
+    assert not client.answers
+    client.node.end_transaction(KEY, 1, marker)
+    client.node.commit(KEY)
+    assert len(client.receive()[KEY].records) == 2
+
+
+def test_bytes_of_all_partitions_add_up_to_min_bytes(client) -> None:
+    client.fetch()
+    client.send(min_bytes=4000, max_wait_ms=LONG_MS)
+    for key in (KEYS[0], KEYS[0], KEYS[1], KEYS[0]):
+        assert not client.answers
+        write(client, key, 1000)
+    assert sum(len(part.records) for part in client.receive().values()) == 4
+
+
+def test_fetch_does_not_wait_when_only_whole_batches_keep_it_below_min_bytes(client) -> None:
+    client.partition_max_bytes = 1500
+    write(client, KEY, 1000)
+    write(client, KEY, 1000)
+    assert len(client.fetch(min_bytes=1500, max_wait_ms=LONG_MS)[KEY].records) == 1
+
+
+def test_fetch_gets_no_records_when_its_permission_is_revoked_during_the_wait(client) -> None:
+    client.send(max_wait_ms=LONG_MS)
+    client.node.deny("orders")
+    write(client, KEY, 10)
+    denied = [(ErrorCode.TOPIC_AUTHORIZATION_FAILED, ())] * len(KEYS)
+    assert [(part.error, part.records) for part in client.receive().values()] == denied
+
+
+def test_fetch_is_answered_when_the_leader_epoch_changes(client) -> None:
+    client.send(min_bytes=1000, max_wait_ms=LONG_MS)
+    client.node.lead(KEY)
+    assert client.receive()[KEY].error == ErrorCode.FENCED_LEADER_EPOCH

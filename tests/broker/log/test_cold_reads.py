@@ -1,0 +1,130 @@
+"""Records that are not in the page cache are read by threads, for every kind of reader. The files are real."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import threading
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from support.fetching import OTHER_NODE, Client, scene
+from support.log.batches import NOW_MS, batch, records_of
+
+from millstream.broker.fetching import Follower, ReplicaSessions
+from millstream.broker.handlers import list_offsets
+from millstream.broker.log.partition_log import RECENT_RECORDS_MAX
+from millstream.broker.platform.page_cache import is_cached
+from millstream.broker.share_partitions.log_reader import LogReader
+from millstream.protocol import ErrorCode, KafkaError
+from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from millstream.wal.filesystem import OsFile, OsFilesystem
+
+pytestmark = pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="the test cannot empty the page cache")
+
+OLD, NEW = ("orders", 0), ("orders", 1)
+BATCHES = 40
+
+
+class WatchedFiles(OsFilesystem):
+    """`misses` has the threads whose reads had to wait for the disk."""
+
+    def __init__(self):
+        self.misses = set()
+
+    def open(self, path, *, create=False):
+        file = WatchedFile(super().open(path, create=create).descriptor())
+        file.misses = self.misses
+        return file
+
+
+class WatchedFile(OsFile):
+    def pread(self, length, position):
+        present = min(length, self.size() - position)
+        if present > 0 and not is_cached(self.descriptor(), position, present):
+            self.misses.add(threading.current_thread())
+        return super().pread(length, position)
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with scene("orders", partitions=2, filesystem=WatchedFiles()) as node:
+        partition = node.partitions.find(*OLD)
+        for number in range(BATCHES):
+            partition.append(batch(bytes(50_000), timestamp=NOW_MS + number), now_ms=NOW_MS)
+        partition.log.roll()
+        partition.append(batch(*[b""] * RECENT_RECORDS_MAX), now_ms=NOW_MS)
+        node.append(NEW, b"new")
+        node.commit(OLD, partition.log.log_end_offset)
+        for path in Path(partition.log.directory).glob("0" * 20 + ".*"):
+            with path.open() as file:
+                os.fsync(file)
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+                if is_cached(file.fileno(), 0, 1):
+                    pytest.skip("this file system keeps its files in memory")
+        yield node
+        assert threading.current_thread() not in node.disk.misses
+
+
+@pytest.mark.parametrize("max_bytes", [1, 200_000, 1_000_000])
+def test_consumer_gets_old_records_although_it_does_not_want_to_wait(node, max_bytes) -> None:
+    client = Client(node, [OLD], version=16, is_committed=True)
+    client.offsets[OLD], client.partition_max_bytes = 7, max_bytes
+    offsets = [offset for offset, _ in client.fetch(max_wait_ms=0)[OLD].records]
+    assert offsets == list(range(7, 7 + max(1, max_bytes // 50_100)))
+    assert node.disk.misses
+
+
+def test_offset_is_found_by_its_time(node) -> None:
+    topic = ListOffsetsTopic(name="orders", partitions=[ListOffsetsPartition(timestamp=NOW_MS + 23)])
+    response = node.begin(list_offsets.handle, ListOffsetsRequest(replica_id=-1, topics=[topic]), version=7)
+    assert response.topics[0].partitions[0].offset == 23
+    assert node.disk.misses
+
+
+def test_follower_gets_new_records_without_waiting_for_the_old_ones_of_another_partition(node) -> None:
+    async def fetch_until_old() -> list[int]:
+        sessions, indexes = ReplicaSessions(choose_id=lambda: 7, loop=node.metadata.loop), []
+        request = Client(node, [OLD, NEW], version=18, uses_session=True).request(max_wait_ms=600_000)
+        session = sessions.open(request, Follower(OTHER_NODE, 1), "fetcher")
+        while OLD[1] not in indexes:
+            response, request.topics = session.fetch(request, node.partitions.find_by_id), []
+            if hasattr(response, "deliver_to"):
+                response.deliver_to((answer := asyncio.Future()).set_result)
+                response = await answer
+            indexes += [
+                data.partition_index for topic in response.responses for data in topic.partitions if data.records
+            ]
+        return indexes
+
+    assert node.metadata.run(fetch_until_old()) == [NEW[1], OLD[1]]
+
+
+def test_share_group_is_notified_when_it_can_read(node) -> None:
+    async def read():
+        arrived, config = asyncio.Event(), SimpleNamespace(share_isolation_level="read_committed")
+        reader = LogReader(node.partitions.find(*OLD), None, on_read=arrived.set, loop=node.metadata.loop)
+        while not (records := reader.read(9, config, max_bytes=1, at_least_one_batch=True)[0]):
+            await arrived.wait()
+            arrived.clear()
+        return records
+
+    assert [record.offset for record in records_of(node.metadata.run(read()))] == [9]
+    assert node.disk.misses
+
+
+def test_read_fails_when_its_records_are_deleted_while_they_are_loaded(node) -> None:
+    async def read():
+        log = node.partitions.find(*OLD).log
+        reading = node.services.slices.start(
+            log.without_blocking(partial(log.read, 0, max_bytes=1, max_offset=BATCHES))
+        )
+        log.delete_oldest_segments(1)
+        await reading
+
+    with pytest.raises(KafkaError) as refused:
+        node.metadata.run(read())
+    assert refused.value.code is ErrorCode.OFFSET_OUT_OF_RANGE
