@@ -1,6 +1,6 @@
 """Benchmark suite: compares Millstream with Apache Kafka, and updates docs/PERFORMANCE.md and the README.
 
-Run it as `scripts/bench suite`. Each scenario is saved when it ends. The pages are only written if all scenarios were
+Run it as `scripts/bench suite`. Each scenario is saved when it ends. A table is only written if all its scenarios were
 measured with the same commit on the same machine, so `--only` can complete an interrupted run.
 """
 
@@ -23,14 +23,16 @@ import typer
 from laboratory import results
 from laboratory.noise import IN_MEMORY, filesystem_of
 from laboratory.peer import KAFKA_VERSION, java_version, why_no_peer
-from laboratory.performance_page import missing, render
-from laboratory.scenarios import COMPARISONS, SCENARIOS, SIDES, Scenario
+from laboratory.performance_page import missing, render, render_consumers
+from laboratory.scenarios import COMPARISONS, CONSUMER_SCENARIOS, SCENARIOS, SIDES, Scenario
 from laboratory.suite import Suite
 from millstream.protocol import IS_COMPILED
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = (ROOT / "docs" / "PERFORMANCE.md", ROOT / "README.md")
 STORED = ROOT / "docs" / "performance.json"
+STORED_OF_CONSUMERS = ROOT / "docs" / "performance-consumers.json"
+ALL_SCENARIOS = (*SCENARIOS, *CONSUMER_SCENARIOS)
 # The source folders. The commit is marked if one of them has uncommitted changes.
 MEASURED = ("millstream", "broker", "protocol", "raft", "wal")
 
@@ -51,11 +53,11 @@ def main(
     """Run benchmark scenarios on Millstream and Apache Kafka, and update docs/PERFORMANCE.md."""
     # Exit normally on SIGTERM, so that the brokers are stopped, too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    if unknown := set(only or ()) - {each.name for each in SCENARIOS}:
+    if unknown := set(only or ()) - {each.name for each in ALL_SCENARIOS}:
         raise typer.BadParameter(f"no scenario {', '.join(sorted(unknown))}; --list shows all scenarios")
     if against not in ("kafka", "none"):
         raise typer.BadParameter(f"invalid --against {against}: use kafka or none")
-    scenarios = [each for each in SCENARIOS if not only or each.name in only]
+    scenarios = [each for each in ALL_SCENARIOS if not only or each.name in only]
     if list_only:
         say("\n".join(f"{each.name:<12}{each.title}" for each in scenarios))
         return
@@ -77,7 +79,7 @@ def main(
                 continue
             print_ratios(scenario, found)
             if write:
-                results.save(STORED, about, scenario.name, found)
+                results.save(STORED if scenario in SCENARIOS else STORED_OF_CONSUMERS, about, scenario.name, found)
     if has_failed:
         raise typer.Exit(2)
     if write:
@@ -91,12 +93,16 @@ def print_ratios(scenario: Scenario, found: results.Rounds) -> None:
 
 
 def write_pages() -> None:
-    stored = results.load(STORED)
-    if names := missing(stored):
-        say(f"The pages stay as they are until the rest is measured: {' '.join(f'--only {name}' for name in names)}")
-        return
-    for page in PAGES:
-        page.write_text(render(page.read_text(), stored))
+    for path, scenarios, fill in (
+        (STORED, SCENARIOS, render),
+        (STORED_OF_CONSUMERS, CONSUMER_SCENARIOS, render_consumers),
+    ):
+        stored = results.load(path)
+        if names := missing(stored, scenarios):
+            say(f"Some tables stay as they are until the rest is measured: --only {' --only '.join(names)}")
+            continue
+        for page in PAGES:
+            page.write_text(fill(page.read_text(), stored))
 
 
 def machine() -> dict[str, Any]:

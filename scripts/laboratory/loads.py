@@ -67,7 +67,7 @@ def replicate(turn: Turn) -> Figures:
     topic = {"partitions": 16, "replication_factor": 3, "topic_configs": {"min.insync.replicas": "2"}}
     headers = tuple(f"{name}={value.decode()}" for name, value in make_event(0)[2] if value)
     writing = {"concurrency": 18, "in_flight": 5, "records_per_request": 16, "acks": ACKS_ALL, "idempotent": True}
-    _create_topic(turn.options(**topic))
+    create_topic(turn.options(**topic))
     producers, consumers = Meter(turn.server), Meter(turn.server)
     consuming = turn.options(mode="consume", consumers=4, warmup_s=0.0, duration_s=COUNTED_LIMIT_S + turn.duration_s)
     with ThreadPoolExecutor(1) as threads:
@@ -99,7 +99,7 @@ def produce_with_java(turn: Turn) -> Figures:
     values = {make_event(number)[1] for number in range(EVENTS_MAX)}
     path = turn.directory / "events.jsonl"
     path.write_bytes(b"\n".join(sorted(values)))
-    _create_topic(turn.options(partitions=8))
+    create_topic(turn.options(partitions=8))
     command = java_command("org.apache.kafka.tools.ProducerPerformance", "512m", turn.directory)
     command += ["--bootstrap-server", turn.server.bootstrap, "--topic", turn.topic, "--payload-file", str(path)]
     command += ["--num-records", str(JAVA_RECORDS), "--throughput", "-1"]
@@ -118,7 +118,7 @@ def produce_with_java(turn: Turn) -> Figures:
 
 def compact(turn: Turn) -> Figures:
     """The CPU time of the broker from the change of `cleanup.policy` until the segment was replaced."""
-    _create_topic(turn.options(topic_configs={"segment.ms": str(_SEGMENT_MS)}))
+    create_topic(turn.options(topic_configs={"segment.ms": str(_SEGMENT_MS)}))
     latest = _write_updates(turn)
     os.sync()
     server = turn.server
@@ -184,7 +184,7 @@ def _figures_of(result: BenchResult) -> Figures:
     }
 
 
-def _create_topic(options: BenchOptions) -> None:
+def create_topic(options: BenchOptions) -> None:
     with closing(new_client(options.bootstrap_servers)) as client:
         prepare_topic(client, options)
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import re
 import statistics
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 from laboratory.noise import NOISY_CORES
 from laboratory.results import Rounds, median, ratio_text, ratios, value_text
-from laboratory.scenarios import SCENARIOS, Scenario
+from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, Scenario
 
 Stored = Mapping[str, Any]
 
@@ -18,16 +19,24 @@ _OPERATIONS = ("start", "memory", "failover")
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
 
 
-def missing(stored: Stored) -> list[str]:
+def missing(stored: Stored, scenarios: Sequence[Scenario] = SCENARIOS) -> list[str]:
     """The scenarios that lack a side which the page shows."""
     found = stored["scenarios"]
-    return [each.name for each in SCENARIOS if set(each.sides) - {"baseline"} - set(found.get(each.name, ()))]
+    return [each.name for each in scenarios if set(each.sides) - {"baseline"} - set(found.get(each.name, ()))]
 
 
 def render(page: str, stored: Stored) -> str:
     makers: dict[str, Callable[[Stored], str]] = {
         "loads": _loads, "costs": _costs, "operations": _operations, "machine": _machine, "speed": headline,
     }  # fmt: skip
+    return _fill(page, makers, stored)
+
+
+def render_consumers(page: str, stored: Stored) -> str:
+    return _fill(page, {"consumers": _consumers}, stored)
+
+
+def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stored) -> str:
     pattern = rf"(<!-- ({'|'.join(makers)}) -->).*?(<!-- end -->)"
     return re.sub(pattern, lambda match: match[1] + makers[match[2]](stored) + match[3], page, flags=re.S)
 
@@ -69,6 +78,23 @@ def _costs(stored: Stored) -> str:
 def _operations(stored: Stored) -> str:
     rows = [_beside_kafka(each, stored["scenarios"][each.name]) for each in SCENARIOS if each.name in _OPERATIONS]
     return _table(["", "Millstream", "Kafka as shipped", "ratio"], rows)
+
+
+def _consumers(stored: Stored) -> str:
+    names = {
+        "p50_us": "median",
+        "p99_us": "p99",
+        "cores": "CPU of the broker",
+        "read_bytes_per_s": "the consumer reads",
+    }
+    rows = []
+    for scenario in CONSUMER_SCENARIOS:
+        rounds = stored["scenarios"][scenario.name]
+        for number, metric in enumerate(each for each in names if each in rounds["durable"][0]):
+            title, *cells = _beside_kafka(replace(scenario, metric=metric), rounds)
+            rows.append(["" if number else title, names[metric], *cells])
+    measured = "\nMeasured on {date} with commit {commit}, in {rounds} rounds, on {cores} cores ({cpu}).\n"
+    return _table(["load", "", "Millstream", "Kafka as shipped", "ratio"], rows) + measured.format(**stored["about"])
 
 
 def _beside_kafka(scenario: Scenario, rounds: Rounds) -> list[str]:

@@ -19,6 +19,9 @@ UNITS = {
     "records_per_s": ("records/s", 1.0),
     "records_per_cpu_s": ("records per CPU second", 1.0),
     "stored_bytes_per_s": ("MB/s", 1e-6),
+    "read_bytes_per_s": ("MB/s", 1e-6),
+    "cores": ("cores", 1.0),
+    "p50_us": ("ms", 1e-3),
     "p99_us": ("ms", 1e-3),
     "start_s": ("s", 1.0),
     "gap_s": ("s", 1.0),
@@ -34,7 +37,7 @@ def ratios(rounds: Rounds, ours: str, theirs: str, metric: str) -> list[float]:
     """How many times as good `ours` was, in each round. Empty if one of the sides was not measured."""
     pairs = zip(rounds.get(ours, []), rounds.get(theirs, []), strict=False)
     found = [our[metric] / their[metric] for our, their in pairs]
-    return found if metric.startswith("records_per") else [1 / ratio for ratio in found]
+    return found if "_per_" in metric else [1 / ratio for ratio in found]
 
 
 def ratio_text(found: list[float]) -> str:
@@ -56,6 +59,7 @@ def describe_turn(metric: str, figures: Figures) -> str:
     text = value_text(figures[metric], metric)
     if "records_per_cpu_s" in figures:
         text += f", {1e6 / figures['records_per_cpu_s']:.2f} µs of CPU per record"
+    text += "".join(f", {value_text(figures[name], name)}" for name in ("cores", "read_bytes_per_s") if name in figures)
     if figures["compiling_cores"]:
         text += f", the JVM compiled with {figures['compiling_cores']:.2f} cores"
     if figures["others_cores"] > NOISY_CORES:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from laboratory import loads
+from laboratory.consumer_loads import read_from_disk, wait_for_records
 from laboratory.failover import fail_over
 from laboratory.turn import Figures, Turn
 
@@ -91,4 +92,20 @@ SCENARIOS = (
         "cluster", "three nodes, 1 KB events, acks=all, with consumers", loads.replicate, nodes=3, writes_much=True,
     ),
     Scenario("failover", "pause of writers after `kill -9` of the leader", fail_over, "gap_s", nodes=3, warms_up=False),
+)  # fmt: skip
+
+# These have a table and a file of results of their own, so they can be measured without the others.
+CONSUMER_SCENARIOS = (
+    Scenario(
+        "partitions", "one consumer of 1,000 partitions, of which one gets 50 records/s",
+        partial(wait_for_records, partitions=1000, active=1, consumers=1, rate=50), "p50_us", _ALL[::2],
+    ),
+    Scenario(
+        "consumers", "50 consumers that each read the same 50 partitions, 20 records/s",
+        partial(wait_for_records, partitions=50, active=50, consumers=50, rate=20), "p50_us", _ALL[::2],
+    ),
+    Scenario(
+        "disk", "a producer, while a consumer reads 1.2 GB from the disk",
+        read_from_disk, "p99_us", _ALL[::2], writes_much=True,
+    ),
 )  # fmt: skip

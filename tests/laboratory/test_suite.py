@@ -8,14 +8,14 @@ import pytest
 from style.source_files import ROOT
 
 from laboratory import results
-from laboratory.performance_page import headline, missing, render
-from laboratory.scenarios import SCENARIOS, SIDES
+from laboratory.performance_page import headline, missing, render, render_consumers
+from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, SIDES
 from laboratory.suite import COMPILING_CORES_MAX, Suite, warm_up
 from laboratory.turn import require_all_records
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.verify import Verification
 
-BY_NAME = {scenario.name: scenario for scenario in SCENARIOS}
+BY_NAME = {scenario.name: scenario for scenario in (*SCENARIOS, *CONSUMER_SCENARIOS)}
 
 
 def rounds_of(metric, **values):
@@ -23,7 +23,7 @@ def rounds_of(metric, **values):
 
 
 def test_scenarios_have_unique_names_known_sides_and_units():
-    assert len(BY_NAME) == len(SCENARIOS)
+    assert len(BY_NAME) == len(SCENARIOS) + len(CONSUMER_SCENARIOS)
     assert all({"durable", "kafka"} <= set(each.sides) <= set(SIDES) for each in SCENARIOS)
     assert all(each.metric in results.UNITS for each in SCENARIOS)
 
@@ -84,6 +84,16 @@ def test_warm_up_ends_when_the_jvm_has_compiled_or_the_time_is_up(compiling, lim
     assert len(compiling) - len(left) == turns
 
 
+def test_table_of_consumers_has_a_row_for_each_figure():
+    rounds = rounds_of("cores", durable=[0.1], kafka=[0.5])
+    about = {"date": "2026-01-01", "commit": "a", "rounds": 1, "cores": 2, "cpu": "x"}
+    stored = {"about": about, "scenarios": {each.name: rounds for each in CONSUMER_SCENARIOS}}
+
+    page = render_consumers("<!-- consumers --><!-- end -->", stored)
+
+    assert page.count("| 0.1 cores | 0.5 cores | **5.00 (5.00–5.00)** |") == len(CONSUMER_SCENARIOS)
+
+
 def test_turn_fails_when_a_record_was_lost():
     with pytest.raises(BenchError, match="not the acknowledged ones"):
         require_all_records(Verification(acknowledged=2, read_back=1, lost=1))
@@ -107,7 +117,7 @@ def test_sides_take_turns_in_changing_order_and_a_failed_scenario_does_not_end_t
 
 
 @pytest.mark.exhaustive
-@pytest.mark.parametrize("name", ["lz4", "compaction"])
+@pytest.mark.parametrize("name", ["lz4", "compaction", "consumers"])
 def test_scenario_measures_millstream(name):
     lines = []
 
