@@ -72,7 +72,9 @@ class ReplicationSettings:
 
     replica_lag_time_max_ms: int = long(
         30000,
-        "How long a follower may lag behind the end of the leader's log before it is removed from the ISR.",
+        "How long a follower may lag behind the end of the leader's log before it is removed from the ISR. "
+        "One that makes no progress at all is removed after broker.session.timeout.ms plus replica.fetch.wait.max.ms, "
+        "if min.insync.replicas others remain.",
         minimum=1,
     )
     replica_fetch_max_bytes: int = integer(
@@ -97,8 +99,8 @@ class ReplicationSettings:
     )
     num_replica_fetchers: int = integer(
         1,
-        "The number of connections that a follower opens to each leader. A partition uses a changed value after "
-        "its next leader change.",
+        "The number of connections that a follower opens to each leader, and as many for partitions that catch up. "
+        "A partition uses a changed value after its next leader change.",
         unit="connections",
         minimum=1,
         update=UpdateMode.CLUSTER_WIDE,

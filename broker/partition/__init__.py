@@ -9,6 +9,7 @@ from millstream.broker.partition.high_watermark_file import (
     incomplete_partitions,
 )
 from millstream.broker.partition.isolation import IsolationLevel
+from millstream.broker.partition.isr import FollowerProgress
 from millstream.broker.partition.large_batches import LargeBatches
 from millstream.broker.partition.leader import LeaderRole, Promise, Proposal
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
@@ -22,6 +23,7 @@ from millstream.broker.partition.truncation_queue import TruncationQueue, trunca
 
 __all__ = [
     "HIGH_WATERMARKS",
+    "FollowerProgress",
     "FollowerRole",
     "HighWatermarkCheckpoint",
     "IsolationLevel",

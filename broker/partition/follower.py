@@ -22,12 +22,14 @@ class FollowerRole:
     are from an earlier epoch.
     """
 
-    __slots__ = ("leader_epoch", "leader_id", "on_stored", "refused_truncations", "unclean_leader_epoch")
+    __slots__ = ("has_all", "leader_epoch", "leader_id", "on_stored", "refused_truncations", "unclean_leader_epoch")
 
     def __init__(self, leader_id: int, leader_epoch: int, unclean_leader_epoch: int = ANY_EPOCH) -> None:
         self.leader_id = leader_id
         self.leader_epoch = leader_epoch
         self.unclean_leader_epoch = unclean_leader_epoch
+        # Whether this replica had every committed record, according to the leader's last response.
+        self.has_all = False
         # How often this replica has refused to truncate records that the leader lacks, because they may be committed.
         self.refused_truncations = 0
         self.on_stored: Callable[[], None] | None = None

@@ -19,8 +19,12 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
+from millstream.protocol import TopicIdPartition
+
 UNKNOWN_OFFSET = -1
 UNKNOWN_BROKER_EPOCH = -1
+# The high watermark waits for a follower outside the isr only if that had all records at most this long ago.
+JOINING_LAG_MS_MAX = 1500
 
 
 class FollowerSession(Protocol):
@@ -29,6 +33,15 @@ class FollowerSession(Protocol):
     @property
     def is_in_use(self) -> bool:
         """Whether a request of this session is waiting here, or was answered recently."""
+        ...
+
+    @property
+    def silent_s(self) -> float:
+        """For how long this session has waited for the follower's next request."""
+        ...
+
+    def has_unsent_records(self, key: TopicIdPartition) -> bool:
+        """Whether the follower has requested records of this partition that no response has carried yet."""
         ...
 
 

@@ -162,17 +162,21 @@ class LeaderRole:
         self._counted = [
             follower for node_id, follower in self.followers.items() if node_id in maximal or node_id in self._joining
         ]
+        self.under_min_isr = self.is_below_minimum(self.isr)
+        if self.under_min_isr:
+            self.committed.fail(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+
+    def is_below_minimum(self, isr: Collection[int]) -> bool:
+        """Whether this in-sync set is too small for `min.insync.replicas`."""
         # Replicas that are being added do not count yet. Otherwise a single replica would refuse writes until the new
         # replica has caught up.
         former = [node_id for node_id in self.replicas if node_id not in self._adding_replicas]
         machine_count = self._host.machine_count
-        self.under_min_isr = is_under_min_isr(
+        return is_under_min_isr(
             self._log.config.min_insync_replicas,
-            in_sync_machines=machine_count(self.isr),
+            in_sync_machines=machine_count(isr),
             assigned_machines=machine_count(former),
         )
-        if self.under_min_isr:
-            self.committed.fail(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
 
     def set_provisional(self, is_provisional: bool) -> None:
         if is_provisional != self.is_provisional:
@@ -240,7 +244,7 @@ class LeaderRole:
         return self.advance_high_watermark()
 
     def _wait_for_joining(self, node_id: int, now_ms: int) -> None:
-        if self._is_eligible(node_id, now_ms):
+        if self._is_about_to_join(node_id, now_ms):
             self._joining |= {node_id}
             self.isr_or_config_changed()
 
@@ -255,11 +259,13 @@ class LeaderRole:
 
     # --- in-sync replicas ----------------------------------------------------------------------------------------
 
-    def propose(self, now_ms: int) -> Proposal | None:
-        """Return the in-sync set to request from the controller; None if it is right, or if a request is under way."""
+    def propose(self, now_ms: int, stalled: frozenset[int] = frozenset()) -> Proposal | None:
+        """Return the in-sync set to request from the controller; None if it is right, or if a request is under way.
+
+        `stalled`: followers to leave out before `replica.lag.time.max.ms` is over."""
         if self.proposal is not None:
             return None
-        kept = set(self.isr) - self.lagging(now_ms)
+        kept = set(self.isr) - self.lagging(now_ms) - stalled
         wanted = tuple(node_id for node_id in self.replicas if node_id in kept or self._may_join(node_id, now_ms))
         if set(wanted) == set(self.isr):
             return None
@@ -298,7 +304,7 @@ class LeaderRole:
 
     def drop_lagging_joiners(self, now_ms: int) -> None:
         """Stop waiting for followers that were about to join and then fell behind."""
-        keeping_up = {node_id for node_id in self._joining if self._is_eligible(node_id, now_ms)}
+        keeping_up = {node_id for node_id in self._joining if self._is_about_to_join(node_id, now_ms)}
         if len(keeping_up) < len(self._joining):
             self._joining = frozenset(keeping_up)
             self.isr_or_config_changed()
@@ -320,8 +326,14 @@ class LeaderRole:
         follower = self.followers.get(node_id)
         return UNKNOWN_BROKER_EPOCH if follower is None else follower.broker_epoch
 
+    def _is_about_to_join(self, node_id: int, now_ms: int) -> bool:
+        """Whether a follower outside the isr is so close to the end of the log that producers may wait for it."""
+        follower, end_offset = self.followers[node_id], self._log.journalled_end_offset
+        is_close = follower.is_caught_up(end_offset, now_ms, rules.JOINING_LAG_MS_MAX)
+        return is_close and self._is_eligible(node_id, now_ms)
+
     def _is_eligible(self, node_id: int, now_ms: int) -> bool:
-        """Whether a follower outside the isr is about to join: it keeps up, and its broker is active."""
+        """Whether a follower outside the isr is fit to join: it keeps up, and its broker is active."""
         follower = self.followers[node_id]
         return follower.keeps_up(
             self._log.journalled_end_offset, now_ms, self._host.lag_time_max_ms

@@ -373,8 +373,8 @@ class Partition:
             self.leading.isr_or_config_changed()
             self.update_high_watermark()
 
-    def run_periodic_checks(self, now_ms: int) -> None:
-        """End expired waits, and find followers that fell behind. `now_ms` is monotonic."""
+    def run_periodic_checks(self, now_ms: int, stalled: frozenset[int]) -> None:
+        """End expired waits, and remove the followers that fell behind or are `stalled`. `now_ms` is monotonic."""
         role = self.leading
         if role is None:
             return
@@ -384,7 +384,7 @@ class Partition:
             return
         role.drop_lagging_joiners(now_ms)
         self.update_high_watermark()
-        if role.proposal is None and role.propose(now_ms) is not None:
+        if role.proposal is None and role.propose(now_ms, stalled) is not None:
             self._host.isr_change_proposed(self)
 
     async def delete_records_before(self, offset: int, *, timeout_ms: int) -> int:

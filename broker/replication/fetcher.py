@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Protocol
@@ -94,7 +95,8 @@ class Fetcher:
     """Fetches the partitions that follow one leader.
 
     `write_out` writes the appended records to the journal at once. `new_session` creates a session with this broker's
-    epoch."""
+    epoch. `on_lag_changed` is called when `FollowerRole.has_all` has changed. `on_forgotten` is called for a removed
+    partition when no request of this fetcher can reach the leader with its fetch offset any more."""
 
     def __init__(
         self,
@@ -109,8 +111,14 @@ class Fetcher:
         earlier_records: FindEarlierRecords | None = None,
         append: Append = Partition.append_as_follower,
         on_damage: OnDamage | None = None,
+        on_lag_changed: Callable[[Partition], None] = lambda partition: None,
+        on_forgotten: Callable[[TopicIdPartition], None] = lambda key: None,
     ) -> None:
         self._on_damage = on_damage
+        self._on_lag_changed = on_lag_changed
+        self._on_forgotten = on_forgotten
+        # Partitions that moved to another fetcher while a request with this number was under way.
+        self._moved: dict[TopicIdPartition, int] = {}
         self._throttle = throttle
         self._append_records = append
         self._earlier_records = earlier_records
@@ -135,6 +143,8 @@ class Fetcher:
         self._sent = self._answered = 0
         # The event-loop time since which the leader has left requests unanswered. None if no request is waiting.
         self._unanswered_since_s: float | None = None
+        # The event-loop time of the last response.
+        self.answered_s = -math.inf
         self._is_send_scheduled = False
         self._problem = ""
         self._is_stopped = False
@@ -144,12 +154,14 @@ class Fetcher:
 
     # --- partitions ---------------------------------------------------------------------------------------------
 
-    def add(self, partition: Partition) -> None:
-        """Fetch a partition that follows this leader."""
+    def add(self, partition: Partition, former: Followed | None = None) -> None:
+        """Fetch a partition that follows this leader. `former` is what `remove` of another fetcher has returned."""
         role = partition.following
         assert role is not None, "only followers fetch"
         self.remove((partition.topic_id, partition.index), forget=False)
         followed = Followed(partition, role)
+        if former is not None and former.role is role:
+            followed.progress = former.progress
         self._followed[followed.key] = followed
         role.on_stored = lambda: self._stored(followed)
         if partition.is_stored:
@@ -158,10 +170,10 @@ class Fetcher:
         else:
             self._storing.add(followed)
 
-    def remove(self, key: TopicIdPartition, *, forget: bool = True) -> None:
+    def remove(self, key: TopicIdPartition, *, forget: bool = True) -> Followed | None:
         followed = self._followed.pop(key, None)
         if followed is None:
-            return
+            return None
         followed.role.on_stored = None
         self._to_fetch.pop(followed, None)
         self._held_back.pop(followed, None)
@@ -173,9 +185,22 @@ class Fetcher:
             self._storing.discard(followed)
             self._send_soon()
         if forget:
+            if followed.is_current and self._answered < followed.last_request <= self._sent:
+                self._moved[key] = followed.last_request
             # Tell the leader at once. If it cannot reach a controller, this ends its lease (leases.py).
             self._session.forget(key)
             self._send_soon()
+        return followed
+
+    def fetch_again(self, key: TopicIdPartition) -> None:
+        """Repeat a partition's fetch offset: an older one from its former fetcher may have reached the leader later."""
+        followed = self._followed.get(key)
+        if followed is not None and self._may_fetch(followed):
+            self._to_fetch[followed] = None
+            self._send_soon()
+
+    def _may_fetch(self, followed: Followed) -> bool:
+        return followed not in self._storing and followed not in self._restarting and followed.retry is None
 
     async def stop(self) -> None:
         self._is_stopped = True
@@ -197,6 +222,7 @@ class Fetcher:
     def leader_fenced(self) -> None:
         """Stop counting the leader's silence: it was fenced, so no response is expected."""
         self._unanswered_since_s = None
+        self._moved.clear()
 
     def find_stalled(self, limit_s: float) -> dict[Partition, str]:
         """Returns the partitions that have made no progress for `limit_s`, with the reason. Call it periodically."""
@@ -245,7 +271,7 @@ class Fetcher:
             return
         self._hold_back()
         has_news = self._to_fetch or self._session.has_forgotten
-        if not has_news and not self._followed and self._unanswered_since_s is None:
+        if not (has_news or self._followed or self._moved) and self._unanswered_since_s is None:
             return
         if self._requests and (not has_news or self._requests >= REQUESTS_MAX or not self._session.is_open):
             return
@@ -270,7 +296,7 @@ class Fetcher:
             return
         for followed in list(self._to_fetch):
             log = followed.partition.log
-            may_wait = not followed.has_all and throttle.covers(log.topic, log.partition)
+            may_wait = not followed.role.has_all and throttle.covers(log.topic, log.partition)
             if may_wait and not throttle.is_in_sync(log.topic, log.partition):
                 del self._to_fetch[followed]
                 self._held_back[followed] = None
@@ -300,7 +326,8 @@ class Fetcher:
         if session is not self._session:
             return
         self._requests -= 1
-        self._unanswered_since_s = self._loop.time() if self._requests and self._followed else None
+        self.answered_s = self._loop.time()
+        self._unanswered_since_s = self.answered_s if self._requests and self._followed else None
         if response.error_code:
             self._log_problem(f"leader {self.leader_id} refuses the fetch: {ErrorCode(response.error_code).name}")
             self._loop.call_later(BACKOFF_S_MIN, self._begin_session)
@@ -309,13 +336,16 @@ class Fetcher:
         self._answered = number
         session.session_id = response.session_id
         self._received(response, number)
+        for key in [key for key, last in self._moved.items() if last <= number] if self._moved else ():
+            del self._moved[key]
+            self._on_forgotten(key)
 
     def _begin_session(self, delay_s: float = 0.0) -> None:
         """Start a new session that fetches every partition again."""
         self._session = self._new_session()
         self._requests = 0
         for followed in self._followed.values():
-            if followed not in self._storing and followed not in self._restarting and followed.retry is None:
+            if self._may_fetch(followed):
                 self._to_fetch[followed] = None
         self._loop.call_later(delay_s, self._send_next)
 
@@ -387,11 +417,13 @@ class Fetcher:
         start_offset = log.log_start_offset
         try:
             partition.apply_leader_offsets(high_watermark=data.high_watermark, log_start_offset=data.log_start_offset)
-            followed.has_all = log.log_end_offset >= data.high_watermark
             followed.progress.leader_high_watermark = data.high_watermark
         except (KafkaError, StorageError) as error:
             self._back_off(followed, str(error))
             return
+        if followed.role.has_all != (log.log_end_offset >= data.high_watermark):
+            followed.role.has_all = not followed.role.has_all
+            self._loop.call_soon(self._on_lag_changed, partition)
         if log.log_start_offset != start_offset and followed not in self._storing:
             # Report the new log start offset with another fetch. A DeleteRecords request at the leader waits for it.
             self._to_fetch[followed] = None

@@ -24,7 +24,6 @@ class Followed:
         "failures",
         "fetch_offset",
         "first_response",
-        "has_all",
         "key",
         "last_problem",
         "last_request",
@@ -43,8 +42,6 @@ class Followed:
         # Number of the last request that contained this partition. Responses to earlier requests are ignored: the
         # replica may have been removed and created again since.
         self.last_request = NEVER
-        # Whether this replica had every committed record, according to the leader's last response.
-        self.has_all = False
         self.failures = 0
         # `problem` is the last error that was logged, so that it is not logged again. `last_problem` is the last error,
         # logged or not.

@@ -32,9 +32,13 @@ class Lane:
 class Lanes:
     """Assigns each followed partition to a lane: the group of one leader's partitions that share a fetcher.
 
-    Mirrored partitions have a lane of their own. The others are spread over `num.replica.fetchers` lanes."""
+    Mirrored partitions have a lane of their own. The others are spread over `num.replica.fetchers` lanes. Those that
+    catch up have as many lanes again, so that their large responses do not delay records for which producers wait."""
 
-    def __init__(self, config: Callable[[], BrokerConfig], bulk_appends: BulkAppends) -> None:
+    def __init__(
+        self, config: Callable[[], BrokerConfig], bulk_appends: BulkAppends, is_in_sync: Callable[[Partition], bool]
+    ) -> None:
+        self._is_in_sync = is_in_sync
         self._config = config
         self._bulk = Lane("copies", self._bulk_limits, bulk_appends.append)
 
@@ -42,7 +46,9 @@ class Lanes:
         if partition.mirror:
             return self._bulk
         number = crc32(partition.topic_id + partition.index.to_bytes(4)) % self._config().num_replica_fetchers
-        return Lane(str(number), self._limits, Partition.append_as_follower)
+        has_all = partition.following is not None and partition.following.has_all
+        name = str(number) if has_all or self._is_in_sync(partition) else f"{number}-catch-up"
+        return Lane(name, self._limits, Partition.append_as_follower)
 
     def _limits(self) -> FetcherLimits:
         config = self._config()

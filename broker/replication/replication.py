@@ -8,12 +8,14 @@ from collections.abc import Callable
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.partition import HighWatermarkCheckpoint, Partition, PartitionTable, high_watermarks_of
 from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, FindEarlierRecords, OnDamage, Peer
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
 from millstream.broker.replication.lanes import BulkAppends, Lane, Lanes
+from millstream.broker.replication.stalled_followers import StalledFollowers
 from millstream.broker.replication.throttle import ReplicationThrottle
 from millstream.protocol import TopicIdPartition
 from millstream.wal import StorageError
@@ -60,13 +62,14 @@ class Replication:
         self._on_damage = on_damage
         self._node_id = partitions.node_id
         self._bulk_appends = BulkAppends(partitions, loop)
-        self._lanes = Lanes(config, self._bulk_appends)
+        self._lanes = Lanes(config, self._bulk_appends, self._is_in_sync)
         # The fetchers by leader id and lane name. A lane is a group of partitions that share a fetcher, see lanes.py.
         self._fetchers: dict[tuple[int, str], Fetcher] = {}
         self._fetcher_of: dict[TopicIdPartition, Fetcher] = {}
         self._isr_proposals = IsrProposals(
             channel, node_id=partitions.node_id, broker_epoch=self._broker_epoch, loop=loop
         )
+        self._is_stopped = False
         self._stopping: set[asyncio.Task[None]] = set()
         # Whether the last checkpoint of the high watermarks failed.
         self._checkpoint_failed = False
@@ -79,6 +82,9 @@ class Replication:
         # Followers that make no progress, by their leader, with the reason.
         self.stalled: dict[int, dict[Partition, str]] = {}
         self._progress_checked_s = loop.time()
+        self._stalled_followers = StalledFollowers(
+            lambda: self._silence_s_max / CHECK_INTERVAL_S, partitions.when_durable
+        )
         partitions.on_role(self._role_changed)
         partitions.on_isr_change(self._isr_proposals.add)
         publisher.subscribe(self._metadata_updated)
@@ -98,6 +104,7 @@ class Replication:
 
     async def stop(self) -> None:
         """Stop fetching, and write the high watermarks for the last time."""
+        self._is_stopped = True
         while self._fetchers:  # metadata updates may remove fetchers meanwhile
             _, fetcher = self._fetchers.popitem()
             await fetcher.stop()
@@ -113,11 +120,26 @@ class Replication:
         role = partition.following
         fetcher = None if role is None else self._fetcher(role.leader_id, self._lanes.of(partition))
         former = self._fetcher_of.pop(key, None)
-        if former is not None and former is not fetcher:
-            former.remove(key)
+        followed = None if former is None or former is fetcher else former.remove(key)
         if fetcher is not None:
             self._fetcher_of[key] = fetcher
-            fetcher.add(partition)
+            fetcher.add(partition, followed)
+
+    def _check_lane(self, partition: Partition) -> None:
+        """Move a followed partition to another fetcher if it has caught up or fallen behind."""
+        role = partition.following
+        if role is not None and not self._is_stopped:
+            fetcher = self._fetchers.get((role.leader_id, self._lanes.of(partition).name))
+            if fetcher is not self._fetcher_of.get((partition.topic_id, partition.index)):
+                self._role_changed(partition)
+
+    def _fetch_again(self, key: TopicIdPartition) -> None:
+        if key in self._fetcher_of:
+            self._fetcher_of[key].fetch_again(key)
+
+    def _is_in_sync(self, partition: Partition) -> bool:
+        topic = self._publisher.image.topics_by_id.get(partition.topic_id)
+        return topic is not None and self._node_id in topic.partitions[partition.index].isr
 
     def _fetcher(self, leader_id: int, lane: Lane) -> Fetcher:
         fetcher = self._fetchers.get((leader_id, lane.name))
@@ -133,6 +155,8 @@ class Replication:
                 earlier_records=self._earlier_records,
                 append=lane.append,
                 on_damage=self._on_damage,
+                on_lag_changed=self._check_lane,
+                on_forgotten=self._fetch_again,
             )
         return fetcher
 
@@ -143,7 +167,7 @@ class Replication:
         broker = self._publisher.image.brokers.get(self._node_id)
         return -1 if broker is None else broker.broker_epoch
 
-    def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> None:
+    def _metadata_updated(self, delta: MetadataDelta, image: MetadataImage) -> Steps[None]:
         for node_id in delta.changed_broker_ids:
             broker = image.brokers.get(node_id)
             if broker is None:
@@ -152,6 +176,15 @@ class Replication:
                 for (leader_id, _), fetcher in self._fetchers.items():
                     if leader_id == node_id:
                         fetcher.leader_fenced()
+        for change in delta.partition_changes:
+            partition = self._partitions.find_by_id(change.topic.topic_id, change.partition.partition)
+            # With another leader epoch, the partition gets a new role, and its lane with that.
+            if partition is None or partition.leader_epoch != change.partition.leader_epoch:
+                continue
+            if partition.following is not None and self._node_id not in change.partition.isr:
+                partition.following.has_all = False  # the last response may be old
+            self._check_lane(partition)
+            yield
 
     def _stop_fetching_from(self, node_id: int) -> None:
         for key in [key for key in self._fetchers if key[0] == node_id]:
@@ -165,9 +198,10 @@ class Replication:
     async def _check_partitions(self) -> None:
         now_ms = self._partitions.clock.monotonic_ms()
         for count, partition in enumerate(list(self._partitions), 1):
-            partition.run_periodic_checks(now_ms)
+            partition.run_periodic_checks(now_ms, self._stalled_followers.check(partition))
             if count % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
+        self._stalled_followers.end_round()
         self._find_unreachable_leaders()
         self._find_stalled()
 
@@ -181,14 +215,21 @@ class Replication:
             if stalled := fetcher.find_stalled(limit_s):
                 self.stalled.setdefault(leader_id, {}).update(stalled)
 
+    @property
+    def _silence_s_max(self) -> float:
+        """How long a leader and a follower wait for each other. The controller fences a broker that is down earlier."""
+        config = self._config()
+        return (config.replica_fetch_wait_max_ms + config.broker_session_timeout_ms) / 1000
+
     def _find_unreachable_leaders(self) -> None:
         """Report leaders that have not answered a fetch for longer than the controller waits for a silent broker.
 
         A leader must be silent in two checks in a row, because this process itself may have been paused before one.
         """
-        config = self._config()
-        limit_s = (config.replica_fetch_wait_max_ms + config.broker_session_timeout_ms) / 1000
-        silent = frozenset(leader for (leader, _), fetcher in self._fetchers.items() if fetcher.unanswered_s > limit_s)
+        fetchers, limit_s = self._fetchers.values(), self._silence_s_max
+        # One lane that gets answers is enough. Another one may be receiving a large response over a narrow link.
+        answering = {each.leader_id for each in fetchers if self._loop.time() - each.answered_s <= limit_s}
+        silent = frozenset(each.leader_id for each in fetchers if each.unanswered_s > limit_s) - answering
         unreachable, self._silent_leaders = silent & self._silent_leaders, silent
         if unreachable != self._unreachable_leaders:
             self._unreachable_leaders = unreachable

@@ -28,7 +28,8 @@ async def call(cluster, broker, request):
 def produce(cluster, broker, *, acks=-1, topic=TOPIC, value=b"value", timeout_ms=15_000):
     records = build_batch([Record(0, 0, b"key", value, [])])
     data = TopicProduceData(name=topic, partition_data=[PartitionProduceData(index=0, records=records)])
-    response = run(cluster, call(cluster, broker, ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[data])))
+    request = ProduceRequest(acks=acks, timeout_ms=timeout_ms, topic_data=[data])
+    response = run(cluster, call(cluster, broker, request), within_s=20)
     return ErrorCode(response.responses[0].partition_responses[0].error_code)
 
 

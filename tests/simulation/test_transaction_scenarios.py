@@ -39,12 +39,12 @@ SETTINGS = {
 }
 
 
-def run(cluster: SimulatedCluster, coroutine: Any) -> Any:
+def run(cluster: SimulatedCluster, coroutine: Any, within_s: float = WITHIN_S) -> Any:
     """Run a client until it is done."""
     machine = cluster.world.machine("client")
     process = machine.process or machine.start_process()
     task = process.spawn(coroutine)
-    cluster.world.run_until(task.done, within_s=WITHIN_S)
+    cluster.world.run_until(task.done, within_s=within_s)
     return task.result()
 
 
