@@ -14,6 +14,7 @@ If a write fails, everything after `journalled_end_offset` is dropped.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
 from zlib import crc32
@@ -41,7 +42,7 @@ from millstream.protocol.records import (
     read_plain_batch,
     stamp_prefix,
 )
-from millstream.wal import StorageError
+from millstream.wal import CorruptionError, StorageError
 
 # Returned by `append_plain` if the caller must use `append_as_leader`.
 NOT_PLAIN = -1
@@ -503,7 +504,8 @@ def _roll_timestamp(
         return LONG_MAX
     first = next_timestamp
     if active.size_bytes:
-        first = next(active.scan())[1].max_timestamp
+        with suppress(CorruptionError):  # a damaged header must not prevent appends
+            first = next(active.scan())[1].max_timestamp
     elif pending:
         first = pending[0][2]
     if first < 0:

@@ -16,6 +16,7 @@ Every payload begins with the partition (big-endian):
      CONTINUED   the same, then `EarlierRecords`: what the log knows of the records before the offset (KIP-405)
      SYNCED      int64 log end offset, int64 log start offset, uint64 creation id of the log's directory: the segments
                 have all records between them, see synced_entries.py
+                pairs of int32 leader epoch and int64 start offset (earlier versions neither write nor read them)
 
 APPEND has the previous log end offset because batches may leave gaps, for example on a follower of a compacted log. The
 base offset of the first batch cannot distinguish such a gap from missing records.
@@ -25,6 +26,7 @@ The kind also identifies the version. A new layout gets a new kind, and unknown 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from struct import Struct
 from typing import NamedTuple
 
@@ -57,6 +59,7 @@ APPEND_HEADER_BYTES = _APPEND.size
 _OFFSET = Struct(">16siq")
 _CREATION_ID = Struct(">Q")
 _SYNCED = Struct(">16siqqQ")
+_EPOCH = Struct(">iq")
 
 # The smallest valid payload size by kind of entry. Kinds that are not listed need `_OFFSET.size` bytes.
 _SIZES = {APPEND: APPEND_HEADER_BYTES, REMOVED: _PARTITION.size, SYNCED: _SYNCED.size}
@@ -66,7 +69,7 @@ class LogEntry(NamedTuple):
     """A decoded entry. For APPEND, `offset` is the previous log end offset.
 
     Only APPEND has `records`, and only CONTINUED has `earlier`. RESTARTED and TRUNCATE may have a `creation_id`. SYNCED
-    always has one, and the `log_start_offset`."""
+    always has one, the `log_start_offset`, and the newest leader `epochs` with their start offsets."""
 
     kind: int
     topic_id: bytes
@@ -77,6 +80,7 @@ class LogEntry(NamedTuple):
     earlier: memoryview = memoryview(b"")
     creation_id: int = UNKNOWN_CREATION
     log_start_offset: int = 0
+    epochs: Sequence[tuple[int, int]] = ()
 
 
 _NOTHING = memoryview(b"")
@@ -110,8 +114,16 @@ def _creation(creation_id: int) -> bytes:
     return _CREATION_ID.pack(creation_id) if creation_id else b""
 
 
-def encode_synced(topic_id: bytes, partition: int, end_offset: int, log_start_offset: int, creation_id: int) -> bytes:
-    return _SYNCED.pack(topic_id, partition, end_offset, log_start_offset, creation_id)
+def encode_synced(
+    topic_id: bytes,
+    partition: int,
+    end_offset: int,
+    log_start_offset: int,
+    creation_id: int,
+    epochs: Sequence[tuple[int, int]] = (),
+) -> bytes:
+    fixed = _SYNCED.pack(topic_id, partition, end_offset, log_start_offset, creation_id)
+    return fixed + b"".join([_EPOCH.pack(*each) for each in epochs])
 
 
 def encode_removed(topic_id: bytes, partition: int) -> bytes:
@@ -135,7 +147,10 @@ def decode(kind: int, payload: Buffer) -> LogEntry:
         return LogEntry(kind, topic_id, partition, -1, -1, _NOTHING)
     if kind == SYNCED:
         topic_id, partition, offset, log_start_offset, creation_id = _SYNCED.unpack_from(view)
-        return LogEntry(kind, topic_id, partition, -1, offset, _NOTHING, _NOTHING, creation_id, log_start_offset)
+        epochs = tuple(_EPOCH.unpack_from(view, at) for at in range(size, len(view) - _EPOCH.size + 1, _EPOCH.size))
+        return LogEntry(
+            kind, topic_id, partition, -1, offset, _NOTHING, _NOTHING, creation_id, log_start_offset, epochs
+        )
     topic_id, partition, offset = _OFFSET.unpack_from(view)
     rest = view[_OFFSET.size :]
     if kind in (RESTARTED, TRUNCATE) and len(rest) >= _CREATION_ID.size:

@@ -44,6 +44,10 @@ class LeaderEpochs:
         """(epoch, start offset) pairs, oldest first."""
         return self._entries.copy()
 
+    def entries_from(self, offset: int) -> list[tuple[int, int]]:
+        """Returns the entries for the records from `offset` on."""
+        return self._entries[max(0, self._index_of(offset)) :]
+
     def assign(self, epoch: int, start_offset: int) -> None:
         """Record that `epoch` starts at `start_offset`. Ignored if the epoch is not newer than the latest."""
         if epoch <= self.latest:

@@ -141,7 +141,7 @@ class LogOpening:
                 clean=clean and recovery_point is not None,
                 closed_bytes=self._closed_sizes.get(key),
                 later_segments=_later_segments_of_returned(identity) if is_put_back else self.later_segments,
-                synced_end_offset=synced.end_offset,
+                synced=synced,
             )
             if recovery_point is None:
                 # The log has had no checkpoint, so partition.metadata and the file names may only be in the page cache.

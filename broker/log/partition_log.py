@@ -51,7 +51,7 @@ from millstream.broker.log.recovery_point import OffsetFiles, RecoveryPoint
 from millstream.broker.log.segment import Segment
 from millstream.broker.log.segment_check import has_damaged_header
 from millstream.broker.log.stored_slices import NEVER_STORED
-from millstream.broker.log.synced_entries import SegmentSync
+from millstream.broker.log.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import peek_batch_header
 from millstream.wal import CorruptionError, StorageError, SyncFailed
@@ -238,7 +238,10 @@ class PartitionLog:
         if sync is None:
             return None
         is_optional = sync.enter(self.segments, end_offset)
-        entry = encode_synced(self.topic_id, self.partition, end_offset, self.log_start_offset, self.creation_id)
+        epochs = self.leader_epochs.entries_from(self.recovery_point)[-SYNCED_EPOCHS_MAX:]
+        entry = encode_synced(
+            self.topic_id, self.partition, end_offset, self.log_start_offset, self.creation_id, epochs
+        )
         return entry, sync.run, is_optional
 
     def begin_sync(self) -> SegmentSync | None:

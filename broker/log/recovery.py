@@ -20,6 +20,7 @@ from itertools import pairwise
 from millstream.broker.log.compaction_swap import finish_or_undo_swaps
 from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.disk import Disk, LogDisk
+from millstream.broker.log.header_repair import HeaderRepair
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.own_files import METADATA_FILE, is_partition_file, name_foreign, partition_files
@@ -34,7 +35,8 @@ from millstream.broker.log.segment import (
     Segment,
     segment_stem,
 )
-from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, is_truncated
+from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck, has_damaged_end, is_truncated
+from millstream.broker.log.synced_entries import SyncedLog
 from millstream.broker.log.unsynced_tail import (
     GIVE_UP_OR_KEEP,
     LaterSegments,
@@ -83,13 +85,13 @@ def open_log(
     clean: bool,
     closed_bytes: int | None = None,
     later_segments: LaterSegments,
-    synced_end_offset: int = 0,
+    synced: SyncedLog,
 ) -> tuple[PartitionLog, VerifiedBatches]:
     """Open an existing log. Raises StorageError if the log cannot be served.
 
     `closed_bytes` is the size of its segments at the last clean shutdown, if known. With `may_start_later`, the first
-    segment may begin after `log_start_offset`, because the true start offset is unknown. `synced_end_offset` is the
-    offset up to which the segments must have all records according to the journal, see `SyncedLog`."""
+    segment may begin after `log_start_offset`, because the true start offset is unknown. `synced` is what the
+    segments must have according to the journal."""
     directory = identity.directory
     log_disk = LogDisk(disk, directory)
     names = finish_or_undo_swaps(disk, directory, _own_names(disk, directory))
@@ -124,8 +126,9 @@ def open_log(
         producers.load_if_large(of_log, recovery_point)
         verified, has_changed = VerifiedBatches(recovery_point), False
     else:
+        HeaderRepair(recovery_point, synced, later_segments).run(segments[synced_count:])
         tail = UnsyncedTail(log_disk, identity, config, segments, producers, recovery_point)
-        tail.verify(later_segments, synced_end_offset)
+        tail.verify(later_segments, synced.end_offset)
         of_log, leader_epochs, log_end_offset = tail.segments, tail.leader_epochs, tail.end_offset
         # A truncation below the log start offset also lowers it. The checkpoint file may still have the old one.
         log_start_offset = min(log_start_offset, log_end_offset)
@@ -221,7 +224,9 @@ def _check_joins(
                 raise
             marked.add(segment.base_offset)
             continue
-        if end_offset < following.base_offset:
+        if end_offset != following.base_offset and has_damaged_end(segment, following.base_offset):
+            marked.add(segment.base_offset)
+        elif end_offset < following.base_offset:
             name = f"{end_offset:020d}{LOG_SUFFIX}"
             raise _missing(
                 identity,

@@ -18,7 +18,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import itemgetter
 from struct import Struct
 from typing import Protocol
@@ -313,22 +313,14 @@ def read_or_zeros(disk: Disk, path: str, length: int, position: int) -> bytes:
     return b"".join([read_or_zeros(disk, path, end - start, start) for start, end in zip(starts, ends, strict=True)])
 
 
-def is_one_header_byte_damaged(batch: memoryview, crc: int) -> bool:
-    """Whether a batch would have the checksum `crc` if one byte of its header were different.
+def _closed(segment: Segment, end_offset: int) -> ExpectedSegment:
+    return ExpectedSegment(segment.log_path, segment.size_bytes, segment.base_offset, end_offset, True, False, ())
 
-    A CRC is linear, so the checksums for all 256 values of a byte follow from flipping each of its 8 bits once."""
-    header, records = bytearray(batch[CHECKED_FROM:RECORD_BATCH_HEADER_SIZE]), batch[RECORD_BATCH_HEADER_SIZE:]
-    found = crc32c(batch[CHECKED_FROM:])
-    for position in range(len(header)):
-        checksums = {found}
-        for bit in range(8):
-            header[position] ^= 1 << bit
-            change = crc32c(records, crc32c(header)) ^ found
-            header[position] ^= 1 << bit
-            checksums |= {each ^ change for each in checksums}
-        if crc in checksums:
-            return True
-    return False
+
+def has_damaged_end(segment: Segment, end_offset: int) -> bool:
+    """Whether the last batch of a closed segment is damaged, so that its offsets say nothing about missing files."""
+    damage = SegmentCheck(replace(_closed(segment, end_offset), is_closed=False)).run(segment.disk)
+    return bool(damage) and damage[-1].end_position == segment.size_bytes
 
 
 def is_truncated(segment: Segment, end_offset: int) -> bool:
@@ -336,8 +328,7 @@ def is_truncated(segment: Segment, end_offset: int) -> bool:
 
     Call it when following the batch lengths does not lead exactly to the end of the file."""
     path, size_bytes = segment.log_path, segment.size_bytes
-    expected = ExpectedSegment(path, size_bytes, segment.base_offset, end_offset, True, False, ())
-    damage = SegmentCheck(expected).run(segment.disk)
+    damage = SegmentCheck(_closed(segment, end_offset)).run(segment.disk)
     if not damage or damage[-1].end_position < size_bytes:
         return False
     crc, position = 0, damage[-1].position

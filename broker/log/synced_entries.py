@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 
 from millstream.broker.log.disk import Disk, LogDisk
@@ -39,6 +39,9 @@ from millstream.broker.log.journal_entries import (
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.partition_directory import UNKNOWN_CREATION, LogIdentity
 from millstream.wal import Entry, File, StorageError, SyncFailed
+
+# A SYNCED entry has the leader epochs since the last checkpoint, because no checksum covers those in the batches.
+SYNCED_EPOCHS_MAX = 64
 
 
 class SegmentSync:
@@ -144,6 +147,7 @@ class SyncedLog:
     sequence: int = 0
     start_offset: int = 0
     end_offset: int = 0
+    epochs: Sequence[tuple[int, int]] = ()  # the newest leader epochs, with their start offsets
 
 
 class SyncedLogs:
@@ -168,7 +172,7 @@ class SyncedLogs:
             self._described[key] = decoded.creation_id
         directory = (*key, self._described.get(key, UNKNOWN_CREATION))
         if entry.kind == SYNCED:
-            self._logs[directory] = SyncedLog(entry.sequence, decoded.log_start_offset, decoded.offset)
+            self._logs[directory] = SyncedLog(entry.sequence, decoded.log_start_offset, decoded.offset, decoded.epochs)
         elif entry.kind != TRUNCATE:
             self._logs[directory] = SyncedLog(entry.sequence)
         elif (synced := self._logs.get(directory)) is not None:

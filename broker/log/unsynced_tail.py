@@ -4,6 +4,7 @@ Every batch there is verified (checksum and increasing offsets). The log ends be
 is truncated, and the journal restores the acknowledged part of it. But the journal does not have the records of large
 appends. If only the checksum of such a batch is wrong, it stays in the log as a damage, for a repair. Its header
 must be intact, because the producer state is restored from it, and a repair does not change that state.
+So header_repair.py corrects the headers first.
 
 With `flush=os` and `flush=interval`, the journal may lack acknowledged records. Valid batches after an invalid one or a
 gap are then set aside after a power failure. After the crash of a process, nothing explains the gap, so the partition
@@ -32,7 +33,6 @@ from millstream.broker.log.segment import (
     segment_stem,
     verified_batches,
 )
-from millstream.broker.log.segment_check import is_one_header_byte_damaged
 from millstream.protocol.records import MAGIC_POSITION, BatchHeader
 from millstream.wal import CorruptionError, StorageError
 
@@ -181,8 +181,9 @@ class UnsyncedTail:
         position, self.end_offset = _place_of_recovery_point(segment, self._recovery_point, file_size)
         segment.forget_from(self.end_offset, position)
         modified_ms = disk.modified_ms(segment.log_path)
+        last_offset_max = segment.base_offset + RELATIVE_OFFSET_MAX
         for at, batch, header in self._batches(segment, position, file_size, synced_end_offset):
-            if header.base_offset < self.end_offset:
+            if header.base_offset < self.end_offset or (at and header.last_offset > last_offset_max):
                 break
             if 0 <= header.partition_leader_epoch < self.leader_epochs.latest:
                 break  # left over from before a truncation: leader epochs never decrease
@@ -215,7 +216,7 @@ class UnsyncedTail:
             if header.is_control or not self.end_offset == header.base_offset < header.next_offset <= synced_end_offset:
                 return
             batch = memoryview(self._disk.pread(segment.log_path, header.size_bytes, position))
-            if not self._fits_its_producer(header) or is_one_header_byte_damaged(batch, header.crc):
+            if not self._fits_its_producer(header):
                 return
             self.damaged.add(segment.base_offset)
             yield position, batch, header

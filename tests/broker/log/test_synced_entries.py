@@ -133,7 +133,8 @@ def test_damaged_large_append_takes_the_log_offline_and_changes_no_file(damage: 
     if damage == "torn":
         del content[300:]
     elif damage == "header":
-        content[12 + int.from_bytes(content[8:12]) + 16] ^= 1
+        second = 12 + int.from_bytes(content[8:12])
+        content[second + 8 : second + 17] = bytes(9)
     else:
         node.disk.remove(SEGMENT)
     before = bytes(content)
@@ -177,13 +178,20 @@ def producer_with_damaged_batch(sequence: int, position: int, mask: bytes) -> No
 @pytest.mark.parametrize("sequence", [0, 1])
 @pytest.mark.parametrize(
     ("position", "mask"),
-    [(22, b"\x10"), (36, b"\x01"), (43, b"\x80"), (50, b"\xff"), (52, b"\x01"), (56, b"\x01"), (50, b"\x01" * 20)],
-    ids=["transactional", "timestamp", "no producer", "producer id", "epoch", "sequence", "many bytes"],
+    [(22, b"\x10"), (36, b"\x01"), (43, b"\x80"), (50, b"\xff"), (52, b"\x01"), (56, b"\x01")],
+    ids=["transactional", "timestamp", "no producer", "producer id", "epoch", "sequence"],
 )
 def test_damaged_header_of_a_large_append_does_not_become_producer_state(
     sequence: int, position: int, mask: bytes
 ) -> None:
     node = producer_with_damaged_batch(sequence, position, mask)
+    assert list(node.log.producers()) == list(producer_with_damaged_batch(0, 0, b"").log.producers())
+    assert not node.log.active.damage
+
+
+@pytest.mark.parametrize("sequence", [0, 1])
+def test_header_with_many_damaged_bytes_takes_the_log_offline(sequence: int) -> None:
+    node = producer_with_damaged_batch(sequence, 50, b"\x01" * 20)
     assert "although it was synced up to offset 2" in node.logs.offline["orders", 0]
 
 
