@@ -9,22 +9,24 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
-from queue import SimpleQueue
 from typing import Protocol
 
 from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.background import Drainer, in_worker
+from millstream.broker.event_loop.earliest_timer import EarliestTimer
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
-from millstream.broker.platform.core_sharing import FollowingThread, run_on_any_core
+from millstream.broker.platform.core_sharing import FollowingThread
+from millstream.broker.platform.early_syncs import EarlySyncs
 from millstream.broker.platform.platform import Worker, WorkerThread
-from millstream.wal import Buffer, Filesystem, Journal, StorageError, is_journal_file, remove_own_files
+from millstream.wal import Buffer, Journal, StorageError
 
 logger = logging.getLogger(__name__)
 
 OnDurable = Callable[[], None]
+# Returns a function for a worker thread, which syncs what one log has written to its segments.
+PrepareSync = Callable[[], Callable[[], None]]
 
 # With flush=interval: unsynced bytes above which entries are synced at once, and acknowledged only afterwards.
 UNSYNCED_BYTES_MAX = 64 * 1024 * 1024
@@ -39,9 +41,6 @@ LARGE_COMMIT_BYTES_MIN = 256 * 1024
 # The committer may then run on any core, until this many iterations have appended less.
 BUSY_BYTES_MIN = 4 * 1024
 BUSY_ITERATIONS = 16
-
-# The most threads that `EarlySyncs` starts to sync segments in parallel, in addition to the committer's thread.
-SYNC_THREADS = 8
 
 
 class Durability(Protocol):
@@ -61,6 +60,10 @@ class Durability(Protocol):
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         """Append an entry that must be on disk before `on_durable` runs, whatever `flush` is. Needs no `wake`."""
+        ...
+
+    def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
+        """Sync the records of the last `append` within `delay_ms`. With 0, they are acknowledged only afterwards."""
         ...
 
     def after_all(self, on_durable: OnDurable) -> None:
@@ -163,6 +166,9 @@ class Committer:
         self.append(kind, [payload], on_durable)
         self._begin_commit()
 
+    def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
+        """Does nothing, because every entry is synced before it is acknowledged."""
+
     def wake(self) -> None:
         """Commit soon: when the loop has no more requests to handle, and after a few iterations at the latest.
 
@@ -247,52 +253,6 @@ class Committer:
         return True
 
 
-class EarlySyncs:
-    """Threads that start to sync segments before the commit does. The file system combines concurrent syncs.
-
-    The commit still calls each sync function. That call waits for the early sync and reports its error. If no early
-    sync has run, the call syncs the segment itself.
-
-    A `ThreadPoolExecutor` would need several locks for each sync, and hold the GIL, which delays the event loop.
-    """
-
-    def __init__(self) -> None:
-        self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
-        # Syncs that have not started yet. Each will cover all writes until it starts, so it need not be queued twice.
-        self._queued: set[Callable[[], None]] = set()
-        self._threads: list[threading.Thread] = []
-
-    def begin(self, sync: Callable[[], None]) -> None:
-        """Let a thread run `sync`, unless it already waits for one. Event loop only."""
-        if sync in self._queued:
-            return
-        if len(self._threads) < SYNC_THREADS:
-            thread = threading.Thread(target=self._run, name="segment-sync", daemon=True)
-            with suppress(RuntimeError):  # the system's limit of threads is reached
-                thread.start()
-                self._threads.append(thread)
-        if self._threads:
-            self._queued.add(sync)
-            self._queue.put(sync)
-
-    def stop(self) -> None:
-        for _ in self._threads:
-            self._queue.put(None)
-        while self._threads:
-            self._threads.pop().join()
-
-    def _run(self) -> None:
-        run_on_any_core()
-        while (sync := self._queue.get()) is not None:
-            self._queued.discard(sync)
-            try:
-                sync()
-            except StorageError:
-                pass  # the commit repeats the sync, and reports the error
-            except Exception:  # log the cause here: the commit fails too, but without it
-                logger.exception("the sync of a segment failed")
-
-
 class IntervalCommitter:
     """`flush=interval`: entries are acknowledged from the page cache, and synced after so many records or ms.
 
@@ -316,7 +276,6 @@ class IntervalCommitter:
     ) -> None:
         self._committer = committer
         self._journal = committer.journal
-        self._loop = loop
         self._interval_ms = interval_ms
         self._interval_messages = interval_messages
         self._records = 0
@@ -330,7 +289,21 @@ class IntervalCommitter:
         self._next_sequence = 1
         # The sequence number of the last journal entry whose replay may remove records. 0 if there is none.
         self._last_removal = 0
-        self._timer: asyncio.TimerHandle | None = None
+        # The entries up to this `_appended_count` are acknowledged only when they are synced.
+        self._required_count = 0
+        self._timer = EarliestTimer(loop, self._commit)
+
+    def reconfigure(self, config: BrokerConfig) -> None:
+        """Apply new limits. What was acknowledged under the former ones is synced now."""
+        self._interval_ms = config.log_flush_interval_ms
+        self._interval_messages = config.log_flush_interval_messages
+        self._commit()
+
+    def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
+        if delay_ms:
+            self._timer.run_within(delay_ms)
+        else:
+            self._required_count = self._appended_count
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
         if self._journal.next_sequence != self._next_sequence:
@@ -364,11 +337,11 @@ class IntervalCommitter:
             resume(waiting.popleft()[1])
 
     def wake(self) -> None:
-        must_sync = self._must_sync
+        must_sync = self._must_sync or self._required_count > self._synced_count
         if must_sync or (self._interval_messages is not None and self._records >= self._interval_messages):
             self._commit()
-        elif self._timer is None and self._interval_ms is not None:
-            self._timer = self._loop.call_later(self._interval_ms / 1000, self._commit)
+        elif self._interval_ms is not None:
+            self._timer.run_within(self._interval_ms)
         self._resume(self._synced_count if must_sync else self._appended_count)
 
     @property
@@ -382,24 +355,52 @@ class IntervalCommitter:
 
     def _commit(self) -> None:
         self._records = 0
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._timer.cancel()
         self._committer.wake()
 
 
 class PageCache:
-    """`flush=os`: entries are acknowledged from the page cache, as Kafka does by default. There is no journal."""
+    """`flush=os`: entries are acknowledged from the page cache, as Kafka does by default. There is no journal.
+
+    A worker thread syncs the segments of topics with `flush.messages` or `flush.ms`. Callbacks keep their order, so all
+    of them wait while one does. A failed sync is final, as in `Committer`."""
 
     references = None
 
-    def __init__(self, *, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, *, loop: asyncio.AbstractEventLoop, on_failure: Callable[[StorageError], None] = logger.critical
+    ) -> None:
         self._loop = loop
+        self._on_failure = on_failure
         # The `on_durable` callbacks of appended entries. The next `wake` runs them: by then the segments are written.
         self._acknowledged: list[OnDurable] = []
+        # Callbacks that wait for the next sync.
+        self._held: list[OnDurable] = []
+        # Ordered sets of logs to sync: before the next acknowledgement, when the timer expires, and since it has.
+        self._required: dict[PrepareSync, None] = {}
+        self._timed: dict[PrepareSync, None] = {}
+        self._expired: dict[PrepareSync, None] = {}
+        self._is_holding = self._has_failed = False
+        self._timer = EarliestTimer(loop, self._expire)
+        self._drainer = Drainer("segment-syncs", self._sync_logs, loop=loop)
+
+    async def stop(self) -> None:
+        self._timer.cancel()
+        await self._drainer.settled()
 
     def append(self, kind: int, parts: Sequence[Buffer], on_durable: OnDurable, *, record_count: int = 1) -> None:
-        self._acknowledged.append(on_durable)
+        if not self._has_failed:
+            self._acknowledged.append(on_durable)
+
+    def sync_within(self, delay_ms: int, prepare_sync: PrepareSync) -> None:
+        if self._has_failed:
+            return
+        if delay_ms:
+            self._timed[prepare_sync] = None
+            self._timer.run_within(delay_ms)
+        else:
+            self._required[prepare_sync] = None
+            self._is_holding = True
 
     def append_durably(self, kind: int, payload: Buffer, on_durable: OnDurable) -> None:
         """Run `on_durable` soon: without a journal there is nothing to wait for."""
@@ -410,15 +411,41 @@ class PageCache:
 
     def wake(self) -> None:
         acknowledged, self._acknowledged = self._acknowledged, []
-        resume_all(acknowledged)
+        if self._is_holding:
+            self._held += acknowledged
+            self._drainer.begin()
+        else:
+            resume_all(acknowledged)
+
+    def _expire(self) -> None:
+        self._expired, self._timed = self._expired | self._timed, {}
+        self._drainer.begin()
+
+    async def _sync_logs(self) -> None:
+        while (self._is_holding or self._expired) and not self._has_failed:
+            syncs, held = [prepare() for prepare in self._required | self._expired], self._held
+            self._required, self._expired, self._held = {}, {}, []
+            try:
+                for sync in syncs:
+                    await in_worker(sync)
+            except StorageError as error:
+                self._has_failed, self._is_holding, self._held, self._acknowledged = True, False, [], []
+                self._on_failure(error)
+                return
+            resume_all(held)
+            self._is_holding = bool(self._required or self._held)
 
 
 def durability_of(
-    flush: str, config: BrokerConfig, committer: Committer, loop: asyncio.AbstractEventLoop
+    flush: str,
+    config: BrokerConfig,
+    committer: Committer,
+    loop: asyncio.AbstractEventLoop,
+    on_failure: Callable[[StorageError], None],
 ) -> Durability:
     """The implementation that `flush` selects."""
     if flush == "os":
-        return PageCache(loop=loop)
+        return PageCache(loop=loop, on_failure=on_failure)
     if flush == "interval":
         return IntervalCommitter(
             committer,
@@ -427,25 +454,6 @@ def durability_of(
             interval_messages=config.log_flush_interval_messages,
         )
     return committer
-
-
-def replace_journal(journal: Journal, filesystem: Filesystem, data_directory: str) -> Journal:
-    """Replace the journal with an empty one, for a run with flush=os.
-
-    With flush=os, appends bypass the journal. If a later run replayed the old journal entries, the replay would undo
-    these appends.
-    """
-    journal.close()
-    current, former = f"{data_directory}/journal", f"{data_directory}/journal.former"
-    while remove_own_files(filesystem, former, is_journal_file):
-        former += ".former"
-    # Rename it first: a partly deleted journal would be reported as damaged.
-    filesystem.rename(current, former)
-    filesystem.sync_directory(data_directory)
-    if remove_own_files(filesystem, former, is_journal_file):
-        filesystem.sync_directory(former)
-        filesystem.rename(former, current)  # the other files in it keep their path
-    return Journal.open(filesystem, current, journal.limits)
 
 
 def resume(waiter: Callable[[], None]) -> None:

@@ -29,6 +29,7 @@ from millstream.broker.config.kafka_compat_settings import (  # noqa: E402
     INERT_DEFINITIONS,
     MEANINGLESS,
     MEANINGLESS_PREFIXES,
+    TRANSLATED,
     UNSUPPORTED,
     WITHOUT_EFFECT,
     WITHOUT_EFFECT_PREFIXES,
@@ -240,7 +241,11 @@ def _kafka_only() -> str:
     waiting = [[feature, ", ".join(names)] for feature, names in sorted(features.items())]
     meaningless = [f"`{prefix}*`" for prefix in MEANINGLESS_PREFIXES] + [f"`{key}`" for key in sorted(MEANINGLESS)]
     stored = [[f"`{key}`", _default(each)] for key, each in sorted(INERT_DEFINITIONS.items()) if key not in UNSUPPORTED]
-    return f"""## Kafka's settings that are refused
+    translated = [[f"`{key}`", ", ".join(f"`{name}`" for name in names)] for key, names in TRANSLATED.items()]
+    return f"""## Kafka's settings with another name
+
+{_table(["Setting", "Lowers the default of"], translated)}
+## Kafka's settings that are refused
 
 These settings request features that Millstream does not have yet. The broker does not start with them, except with the
 values in the last column, which do not need the feature.

@@ -55,7 +55,7 @@ from millstream.wal.dump import DumpedEntry, DumpProblem, committed_kinds, dump,
 from millstream.wal.entry_format import Entry
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, SyncFailed, storage_error, sync_error
 from millstream.wal.filesystem import Buffer, File, Filesystem, OsFile, OsFilesystem, sync_data
-from millstream.wal.journal import Journal
+from millstream.wal.journal import Journal, replace_journal
 from millstream.wal.limits import PROFILES, JournalLimits
 
 __all__ = [
@@ -83,6 +83,7 @@ __all__ = [
     "read_checked",
     "read_committed",
     "remove_own_files",
+    "replace_journal",
     "storage_error",
     "sync_data",
     "sync_error",

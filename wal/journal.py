@@ -20,7 +20,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
-from millstream.wal.directory import JournalDirectory, ZeroFilledSpare
+from millstream.wal.directory import JournalDirectory, ZeroFilledSpare, is_journal_file, parent_of, remove_own_files
 from millstream.wal.entry_format import KIND_MAX, Entry, Frame, QueuedEntry, build_frame, entries_of
 from millstream.wal.errors import CorruptionError, JournalPoisoned, StorageError, storage_error
 from millstream.wal.filesystem import Buffer, Filesystem
@@ -410,3 +410,22 @@ class Journal:
         if self._new_spare is not None:
             self._new_spare.close()
         self._active.close()
+
+
+def replace_journal(journal: Journal, filesystem: Filesystem, directory: str) -> Journal:
+    """Replace the journal in `directory` with an empty one, for a run with flush=os.
+
+    With flush=os, appends bypass the journal. If a later run replayed the old journal entries, the replay would undo
+    these appends.
+    """
+    journal.close()
+    former = f"{directory}.former"
+    while remove_own_files(filesystem, former, is_journal_file):
+        former += ".former"
+    # Rename it first: a partly deleted journal would be reported as damaged.
+    filesystem.rename(directory, former)
+    filesystem.sync_directory(parent_of(directory))
+    if remove_own_files(filesystem, former, is_journal_file):
+        filesystem.sync_directory(former)
+        filesystem.rename(former, directory)  # the other files in it keep their path
+    return Journal.open(filesystem, directory, journal.limits)

@@ -26,6 +26,7 @@ from millstream.broker.config.kafka_compat_settings import (
     check_kafka_only,
     is_kafka_only,
     kafka_only_names,
+    translated_limits,
 )
 from millstream.broker.config.listener_security import (
     LISTENER_PREFIX,
@@ -121,7 +122,7 @@ class BrokerConfig(
                 raise unknown_name(key, [*BROKER_DEFINITIONS, *kafka_only_names()], "broker setting")
         warnings = check_kafka_only(kafka_only, static)
         inert = {key: text for key, text in kafka_only.items() if key in INERT_DEFINITIONS}
-        return _assemble(static, inert, warnings)
+        return _assemble(translated_limits(kafka_only, BROKER_DEFINITIONS) | static, inert, warnings)
 
     def with_dynamic(self, *, default: Mapping[str, str], broker: Mapping[str, str]) -> BrokerConfig:
         """This config with dynamic settings applied: the cluster-wide defaults, overridden by those of this broker."""

@@ -1,11 +1,12 @@
 """Kafka settings that this broker does not have.
 
 A `server.properties` or compose file written for Kafka should start here, but must not request a feature that is
-silently missing. There are four groups:
+silently missing. There are five groups:
 
 - MEANINGLESS: settings of the JVM, thread pools or ZooKeeper. Accepted with one warning for all of them.
 - WITHOUT_EFFECT: settings that tune a feature that does not exist here yet, such as two-phase commit. Accepted
   with one warning for all of them.
+- TRANSLATED: limits that other settings enforce here.
 - REPLACED: settings that Kafka 3.0 removed. Refused unless their replacement is set, too.
 - UNSUPPORTED: settings that enable a missing feature, such as a topic policy. Refused unless the value leaves the
   feature off.
@@ -14,7 +15,7 @@ silently missing. There are four groups:
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from millstream.broker.config.definition import ConfigError, Definition, UpdateMode, by_name
 from millstream.protocol.config_numbers import ConfigType
@@ -38,7 +39,7 @@ MEANINGLESS_PREFIXES = (
     "sasl.oauthbearer.client.",
     "sasl.oauthbearer.header.",
     "sasl.oauthbearer.jwks.endpoint.retry.",
-    "sasl.oauthbearer.jwt.",
+    "sasl.oauthbearer.jwt.retriever.",
 )
 MEANINGLESS = frozenset(
     [
@@ -83,7 +84,6 @@ MEANINGLESS = frozenset(
         "share.coordinator.append.linger.ms",
         "share.coordinator.cold.partition.snapshot.interval.ms",
         "share.coordinator.cached.buffer.max.bytes",
-        "log.flush.start.offset.checkpoint.interval.ms",
         "log.dir.failure.timeout.ms",
         "controlled.shutdown.enable",
         "controlled.shutdown.max.retries",
@@ -112,15 +112,11 @@ MEANINGLESS = frozenset(
         "inter.broker.protocol.version",
         "log.message.format.version",
         "log.message.downconversion.enable",
-        "log.message.timestamp.difference.max.ms",
         "sasl.oauthbearer.scope",
-        "security.providers",
         "ssl.keystore.type",
         "ssl.protocol",
-        "ssl.provider",
         "ssl.secure.random.implementation",
         "ssl.keymanager.algorithm",
-        "ssl.trustmanager.algorithm",
         "ssl.truststore.type",
         "unstable.api.versions.enable",
         "unstable.feature.versions.enable",
@@ -184,6 +180,19 @@ UNSUPPORTED: Mapping[str, Unsupported] = {
     "group.share.dlq.manager.class.name": Unsupported(
         "other dead letter queues", ("org.apache.kafka.server.share.dlq.DefaultShareGroupDLQManager",)
     ),
+    "security.providers": Unsupported("Java security providers"),
+    "ssl.provider": Unsupported("Java security providers", ("", "SunJSSE")),
+    "ssl.trustmanager.algorithm": Unsupported(
+        "custom checks of certificates", ("", "PKIX", "SunPKIX", "SunX509", "X509", "X.509")
+    ),
+    "sasl.oauthbearer.jwt.validator.class": Unsupported(
+        "custom validators of tokens",
+        (
+            "",
+            "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+            "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+        ),
+    ),
     "ssl.engine.factory.class": Unsupported("custom TLS engines"),
     "sasl.server.callback.handler.class": Unsupported(
         "custom callback handlers",
@@ -218,10 +227,30 @@ REPLACED: Mapping[str, str] = {
     "advertised.port": "advertised.listeners",
 }
 
+# Limits in ms, each with the settings that enforce it. It lowers their defaults.
+TRANSLATED: Mapping[str, tuple[str, ...]] = {
+    "log.flush.start.offset.checkpoint.interval.ms": ("log.flush.offset.checkpoint.interval.ms",),
+    "log.message.timestamp.difference.max.ms": (
+        "log.message.timestamp.before.max.ms",
+        "log.message.timestamp.after.max.ms",
+    ),
+}
+
+
+def translated_limits(settings: Mapping[str, str], definitions: Mapping[str, Definition]) -> dict[str, str]:
+    """The values that the TRANSLATED ones among `settings` give to this broker's own. Raises ConfigError."""
+    found = {}
+    for key in sorted(TRANSLATED.keys() & settings.keys()):
+        for name in TRANSLATED[key]:
+            limit = replace(definitions[name], name=key).parse(settings[key])
+            if isinstance(limit, int) and limit < int(definitions[name].default or 0):
+                found[name] = str(limit)
+    return found
+
 
 def kafka_only_names() -> list[str]:
     """The names of all settings in this module except the prefixes. Used to suggest a name for an unknown one."""
-    return [*MEANINGLESS, *WITHOUT_EFFECT, *UNSUPPORTED, *REPLACED]
+    return [*MEANINGLESS, *WITHOUT_EFFECT, *UNSUPPORTED, *REPLACED, *TRANSLATED]
 
 
 def is_kafka_only(key: str) -> bool:
@@ -230,6 +259,7 @@ def is_kafka_only(key: str) -> bool:
         or key in UNSUPPORTED
         or key in WITHOUT_EFFECT
         or key in REPLACED
+        or key in TRANSLATED
         or key.startswith(MEANINGLESS_PREFIXES)
         or key.startswith(tuple(WITHOUT_EFFECT_PREFIXES))
     )
@@ -267,7 +297,7 @@ def check_kafka_only(settings: Mapping[str, str], others: Collection[str] = ()) 
                 )
         elif key in REPLACED or key in MEANINGLESS or key.startswith(MEANINGLESS_PREFIXES):
             meaningless.append(key)
-        else:
+        elif key not in TRANSLATED:
             without_effect.setdefault(_feature(key), []).append(key)
     warnings = []
     if meaningless:

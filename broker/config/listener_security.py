@@ -115,6 +115,7 @@ def check_listener_keys(texts: Mapping[str, str], names: Collection[str]) -> lis
             rest = setting
         if not is_kafka_only(rest):
             raise unknown_name(key, [prefix + each for each in (*_DEFINITIONS, *_LIMITS)], "setting of a listener")
+        check_kafka_only({rest: text})  # now, because the next listener may have a harmless value
         kafka_only[rest] = text
     return check_kafka_only(kafka_only)
 

@@ -27,8 +27,8 @@ class StorageSettings:
     flush: str = string(
         "commit",
         "When records are synced to disk. commit: before they are acknowledged. interval: within "
-        "log.flush.interval.ms or after log.flush.interval.messages. os: when the operating system decides, as "
-        "in Kafka. Kafka does not have this setting.",
+        "log.flush.interval.ms or after log.flush.interval.messages. os: when the operating system decides or one "
+        "of those limits is reached, as in Kafka. Kafka does not have this setting.",
         choices=("commit", "interval", "os"),
     )
     journal_profile: str = string(
@@ -39,14 +39,15 @@ class StorageSettings:
     )
     log_flush_interval_messages: int = long(
         LONG_MAX,
-        "With flush=interval: the number of records written to a partition before they are synced to disk.",
+        "With flush=interval or os: a partition is synced to disk after this many records, before the last of them "
+        "is acknowledged.",
         unit="records",
         minimum=1,
         update=_CLUSTER_WIDE,
     )
     log_flush_interval_ms: int = long(
         None,
-        "With flush=interval: the maximum time between acknowledging a record and syncing it to disk.",
+        "With flush=interval or os: the maximum time between acknowledging a record and syncing it to disk.",
         minimum=0,
         update=_CLUSTER_WIDE,
         derived_from=(("log.flush.scheduler.interval.ms", 1),),

@@ -11,7 +11,7 @@ Which package implements which topic config (all of Kafka's, so that none is sil
 | max.message.bytes, compression.type and its three levels, message.timestamp.* | log (validation) |
 | max.decompressed.message.bytes | log (validation) |
 | preallocate | accepted without effect: the journal makes appends durable, so segments are not preallocated |
-| flush.messages, flush.ms | durability (limits of `flush=interval`) |
+| flush.messages, flush.ms | partition (`RecordWriter`), durability |
 | min.insync.replicas | partition (rejects appends) |
 | unclean.leader.election.enable | controller (elections) |
 | leader/follower.replication.throttled.replicas | replication (throttled fetches) |
@@ -51,6 +51,8 @@ class LogConfig:
     retention_bytes: int = -1
     retention_ms: int = 604800000
     file_delete_delay_ms: int = 60000
+    flush_messages: int = LONG_MAX
+    flush_ms: int = LONG_MAX
     max_message_bytes: int = 1048588
     max_decompressed_message_bytes: int = RECORD_BYTES_MAX
     delete_retention_ms: int = 86400000
@@ -91,6 +93,10 @@ class LogConfig:
     @cached_property
     def effective_local_retention_bytes(self) -> int:
         return self.retention_bytes if self.local_retention_bytes == AS_TOTAL else self.local_retention_bytes
+
+    @cached_property
+    def has_flush_limit(self) -> bool:
+        return min(self.flush_messages, self.flush_ms) < LONG_MAX
 
     @cached_property
     def compact(self) -> bool:

@@ -252,10 +252,18 @@ class PartitionLog:
         point, files = self.recovery, self.recovery.files
         if self.creation_id == UNKNOWN_CREATION or point.has_new_start or files is None or files.sync_failure:
             return None
-        sync = self._segment_sync
+        return self._queue_sync()
+
+    def prepare_sync(self) -> Callable[[], None]:
+        """Returns a function for any thread, which makes all written records durable without the journal."""
+        return self._queue_sync().run
+
+    def _queue_sync(self) -> SegmentSync:
+        sync, files = self._segment_sync, self.recovery.files
+        assert files is not None, "the log manager has adopted the log"
         if sync is None:
             sync = self._segment_sync = SegmentSync(self.disk, lambda: files.sync_failure, self.sync_failed)
-        sync.add(self.segments, point.synced_end_offset, self.appender.written_end_offset)
+        sync.add(self.segments, self.recovery.synced_end_offset, self.appender.written_end_offset)
         return sync
 
     def write_pending(self) -> None:

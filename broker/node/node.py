@@ -451,6 +451,7 @@ class Node:
         )
         self._listeners.update_limits(self._services.config)
         self._security.reload()
+        self._partition_services.reconfigure()
         for topic in image.topics_by_name:
             yield from self._partitions.reload_configs(topic)
 

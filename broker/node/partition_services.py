@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from millstream.broker import replication
-from millstream.broker.durability import Committer, durability_of
+from millstream.broker.durability import Committer, IntervalCommitter, PageCache, durability_of
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.health.findings import Finding
 from millstream.broker.health.replicas import damage_findings, stalled_findings
@@ -58,7 +58,7 @@ class PartitionServices:
         self.table = PartitionTable(
             storage.logs,
             node_id=dynamic_config.static.node_id,
-            durability=durability_of(storage.flush, dynamic_config.static, self.committer, loop),
+            durability=durability_of(storage.flush, dynamic_config.static, self.committer, loop, on_failure),
             clock=core.clock,
             end_of_iteration=core.end_of_iteration,
             log_config_of=LogConfigs(
@@ -107,6 +107,11 @@ class PartitionServices:
             clock=self._core.clock,
         )
 
+    def reconfigure(self) -> None:
+        """Apply broker settings that were changed at run time."""
+        if isinstance(self.table.durability, IntervalCommitter):
+            self.table.durability.reconfigure(self._core.dynamic_config.current())
+
     def remote_end_offset(self, partition: Partition) -> int | None:
         """The end of a partition's remote log. None if the partition is not tiered."""
         return None if self.tiering is None else self.tiering.remote_end_offset(partition)
@@ -134,6 +139,8 @@ class PartitionServices:
         await self._replication.stop()
         await self._truncation_queue.stop()
         self.table.write_out()
+        if isinstance(self.table.durability, PageCache):
+            await self.table.durability.stop()
 
     def close(self) -> None:
         """Commit the journal, and close all files."""

@@ -20,13 +20,20 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
-from millstream.broker.durability import replace_journal
 from millstream.broker.log import BOOT_ID, MAY_LACK_RECORDS, Disk, LogManager, name_foreign
 from millstream.broker.metadata import MetadataDelta, MetadataImage
 from millstream.broker.metadata_log import is_metadata_log_file
 from millstream.broker.partition import HighWatermarkCheckpoint
 from millstream.broker.platform.disk_reserve import DiskReserve
-from millstream.wal import Filesystem, Journal, JournalLimits, is_journal_file, read_atomic, write_atomically
+from millstream.wal import (
+    Filesystem,
+    Journal,
+    JournalLimits,
+    is_journal_file,
+    read_atomic,
+    replace_journal,
+    write_atomically,
+)
 
 logger = logging.getLogger(__name__)
 
@@ -103,7 +110,7 @@ def open_storage(
             )
         else:
             logs.checkpoint(0)
-            journal = replace_journal(journal, filesystem, data)
+            journal = replace_journal(journal, filesystem, journal_path)
     if flush != "os":
         logs.name_returned(journal)
     if flush != "commit" or not logs.offline:

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from typing import Protocol
 
+from millstream.broker.config.definition import LONG_MAX
 from millstream.broker.durability import Committer, Durability, OnDurable
 from millstream.broker.log import PartitionLog, journal_entries
 from millstream.broker.partition.committed_bytes import CommittedBytes
@@ -46,6 +47,7 @@ class RecordWriter:
         "_on_durable",
         "_refusal",
         "_truncation_count",
+        "_unflushed_records",
         "committed_bytes",
         "durable_end_offset",
     )
@@ -62,6 +64,8 @@ class RecordWriter:
         self._truncation_count = 0
         # Why the disk refused the last write. Logged when it changes, not for each request.
         self._refusal = ""
+        # Records since the last sync that `flush.messages` required.
+        self._unflushed_records = 0
         self.committed_bytes = CommittedBytes()
 
     def write_out(self) -> bool:
@@ -86,10 +90,22 @@ class RecordWriter:
             if size_bytes < SEGMENT_ONLY_BYTES_MIN or not self._append_reference(size_bytes, on_durable):
                 record_count = max(1, end_offset - start_offset)
                 self._host.durability.append(journal_entries.APPEND, entry, on_durable, record_count=record_count)
+                if log.config.has_flush_limit:
+                    self._apply_flush_limits(record_count)
         if self._refusal and not log.is_closed:
             self._refusal = ""
             logger.warning("%s accepts writes again", log)
         return bool(entry)
+
+    def _apply_flush_limits(self, record_count: int) -> None:
+        """As in Kafka, the write that reaches `flush.messages` is synced before it is acknowledged."""
+        log = self._log
+        self._unflushed_records += record_count
+        if self._unflushed_records >= log.config.flush_messages:
+            self._unflushed_records = 0
+            self._host.durability.sync_within(0, log.prepare_sync)
+        elif log.config.flush_ms < LONG_MAX:
+            self._host.durability.sync_within(log.config.flush_ms, log.prepare_sync)
 
     def _append_reference(self, size_bytes: int, on_durable: OnDurable) -> bool:
         """Append a journal entry that only refers to the records in the segments, instead of copying them.

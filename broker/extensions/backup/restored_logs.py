@@ -12,13 +12,12 @@ from functools import partial
 from typing import TypeVar
 
 from millstream.broker.coordination import batches
-from millstream.broker.durability import replace_journal
 from millstream.broker.extensions.backup.manifest import JOURNAL
 from millstream.broker.log import CREATION_ID_END, AppendOrigin, LogManager, PartitionLog, TopicIdPartition
 from millstream.broker.metadata import MetadataImage, PartitionChangeRecord, PartitionImage, has_files
 from millstream.broker.partition import HighWatermarkCheckpoint
 from millstream.protocol.records import BatchHeader, iterate_batches
-from millstream.wal import Journal, OsFilesystem
+from millstream.wal import Journal, OsFilesystem, replace_journal
 
 READ_BYTES = 1024 * 1024
 
@@ -115,7 +114,7 @@ class RestoredLogs:
             checkpoint.write({key: min(offset, ends.get(key, offset)) for key, offset in checkpoint.read().items()})
             logs.close()
             # Replace the journal, because a replay of its entries would undo the changes.
-            replace_journal(journal, filesystem, logs.data_directory).close()
+            replace_journal(journal, filesystem, f"{logs.data_directory}/{JOURNAL}").close()
 
     def abandon(self) -> None:
         """Close the files as a crash would."""

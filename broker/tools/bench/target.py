@@ -73,7 +73,8 @@ def describe_target(client: Client, topic: str, *, is_new: bool, is_temporary: b
 
 def durability_of(broker: Settings, topic: Settings) -> str:
     """When a broker syncs records. For other brokers than Millstream, it only repeats what their settings say."""
-    if mode := broker.get(_FLUSH):
+    mode = broker.get(_FLUSH)
+    if mode == "commit" or (mode and topic.get("flush.messages") != "1"):
         return _FLUSH_MODES.get(mode, f"flush={mode}")
     if not broker or not topic.get("flush.messages"):
         return UNKNOWN_DURABILITY

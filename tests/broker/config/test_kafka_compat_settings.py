@@ -111,3 +111,31 @@ def test_kafka_only_settings_do_not_include_settings_of_this_broker() -> None:
     # This prefix is also that of settings of groups, which a broker ignores. Its own settings are matched first.
     shared_prefix = "errors.deadletterqueue."
     assert not [name for name in BROKER_DEFINITIONS if is_kafka_only(name) and not name.startswith(shared_prefix)]
+
+
+@pytest.mark.parametrize(
+    ("name", "usual"),
+    [
+        ("sasl.oauthbearer.jwt.validator.class", "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator"),
+        ("security.providers", ""),
+        ("ssl.provider", "SunJSSE"),
+        ("ssl.trustmanager.algorithm", "PKIX"),
+    ],
+)
+def test_custom_protection_is_refused_even_if_another_listener_has_the_usual_one(name: str, usual: str) -> None:
+    other = {f"listener.name.controller.{name}": usual}
+    BrokerConfig.from_properties(KAFKAS_SERVER_PROPERTIES | {name: usual} | other)
+    for prefix in ("", "listener.name.plaintext.", "listener.name.plaintext.oauthbearer."):
+        with pytest.raises(ConfigError, match="is refused"):
+            BrokerConfig.from_properties(KAFKAS_SERVER_PROPERTIES | {prefix + name: "com.example.Strict"} | other)
+
+
+def test_limit_with_another_name_lowers_the_defaults_of_the_settings_that_enforce_it() -> None:
+    limits = {
+        "log.message.timestamp.difference.max.ms": "7200000",
+        "log.flush.start.offset.checkpoint.interval.ms": "9",
+    }
+    config = BrokerConfig.from_properties(limits)
+    assert (config.log_message_timestamp_before_max_ms, config.log_message_timestamp_after_max_ms) == (7200000, 3600000)
+    assert config.log_flush_offset_checkpoint_interval_ms == 9
+    assert "ignored" not in "".join(config.warnings)
