@@ -1,5 +1,6 @@
 """This broker in its cluster: the connection to the active controller, registration, heartbeats and shutdown."""
 
+from millstream.broker.cluster.clocks import READ_CLOCKS_S, ClockComparison, last_write_ms
 from millstream.broker.cluster.controller_channel import ControllerChannel, Forwarder
 from millstream.broker.cluster.controller_senders import ControllerSenders
 from millstream.broker.cluster.departures import Departures
@@ -18,7 +19,9 @@ from millstream.broker.cluster.quorum_config import member_addresses, quorum_set
 from millstream.broker.cluster.tagged_fields import read_directory_state, read_replica_reports, read_unreachable_leaders
 
 __all__ = [
+    "READ_CLOCKS_S",
     "BrokerLifecycle",
+    "ClockComparison",
     "ClusterIdentity",
     "ControllerChannel",
     "ControllerSenders",
@@ -28,6 +31,7 @@ __all__ = [
     "MissingVote",
     "QuorumJoiner",
     "find_cluster",
+    "last_write_ms",
     "member_addresses",
     "quorum_settings",
     "read_directory_state",

@@ -24,7 +24,7 @@ from millstream.broker.metadata import (
     token_record,
 )
 from millstream.broker.metadata_log import new_uuid
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.security import DelegationToken, token_hmac
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -40,7 +40,7 @@ class DelegationTokenManager:
 
     Its methods run on the active controller. They raise KafkaError, also if delegation tokens are disabled."""
 
-    def __init__(self, *, proposals: Proposals, config: Callable[[], BrokerConfig], clock: Clock) -> None:
+    def __init__(self, *, proposals: Proposals, config: Callable[[], BrokerConfig], clock: ExpiryClock) -> None:
         self._proposals = proposals
         self._config = config
         self._clock = clock
@@ -100,7 +100,7 @@ class DelegationTokenManager:
 
     async def remove_expired(self) -> None:
         """Remove all expired tokens, if this node is the active controller."""
-        records = expired_tokens(self._proposals.image, self._clock.now_ms())
+        records = expired_tokens(self._proposals.image, self._clock.expiry_ms())
         if records:
             # The commit fails if another node is the controller. That node removes the tokens.
             with suppress(KafkaError):

@@ -8,10 +8,13 @@ from millstream.broker.groups.group import Group
 from millstream.broker.groups.offset_store import NO_EXPIRY, CommittedOffset, OffsetStore
 from millstream.broker.groups.records import GroupLogRecord, OffsetRecord
 from millstream.broker.metadata import TopicImage
+from millstream.broker.platform.clock import Dated
 from millstream.protocol.primitives import ZERO_UUID
 
 
-def expired_records(group: Group, offsets: OffsetStore, *, now_ms: int, retention_ms: int) -> list[GroupLogRecord]:
+def expired_records(
+    group: Group, offsets: OffsetStore, *, now_ms: int, retention_ms: int, dated: Dated
+) -> list[GroupLogRecord]:
     """Tombstones for the expired offsets of a group, and for the group itself if it is empty and no offsets remain.
 
     An offset stays while a transaction is replacing it."""
@@ -21,7 +24,7 @@ def expired_records(group: Group, offsets: OffsetStore, *, now_ms: int, retentio
     for topic, partitions in offsets.of_group(group.group_id).items():
         may_expire = group.may_expire_offsets_of(topic)
         for partition, committed in partitions.items():
-            is_expired = may_expire and _is_expired(group, committed, now_ms, retention_ms)
+            is_expired = may_expire and _is_expired(group, committed, now_ms, retention_ms, dated)
             if is_expired and (topic, partition) not in unstable:
                 records.append(OffsetRecord(group.group_id, topic, partition, None))
             else:
@@ -31,13 +34,14 @@ def expired_records(group: Group, offsets: OffsetStore, *, now_ms: int, retentio
     return records
 
 
-def _is_expired(group: Group, committed: CommittedOffset, now_ms: int, retention_ms: int) -> bool:
+def _is_expired(group: Group, committed: CommittedOffset, now_ms: int, retention_ms: int, dated: Dated) -> bool:
     if committed.expire_timestamp_ms != NO_EXPIRY:
-        return now_ms >= committed.expire_timestamp_ms
+        requested_ms = committed.expire_timestamp_ms - committed.commit_timestamp_ms
+        return now_ms - dated(committed.commit_timestamp_ms) >= requested_ms
     # Retention starts when the last member leaves the group. It starts with the commit if the group never had members,
     # or if an old record does not contain that time.
     started_ms = committed.commit_timestamp_ms if group.empty_since_ms is None else group.empty_since_ms
-    return now_ms - started_ms >= retention_ms
+    return now_ms - dated(started_ms) >= retention_ms
 
 
 def deleted_topic_records(offsets: OffsetStore, topics: Mapping[str, bytes]) -> list[GroupLogRecord]:

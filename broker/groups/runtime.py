@@ -44,7 +44,7 @@ class GroupRuntime(CoordinatorRuntime[GroupShard, GroupLogRecord]):
     ) -> None:
         super().__init__(
             lambda index, leader_epoch: GroupShard(
-                broker_config, group_configs, cluster_topics, clock.expiry_ms, self._check_new_group
+                broker_config, group_configs, cluster_topics, clock, self._check_new_group
             ),
             clock=clock,
             loop=loop,

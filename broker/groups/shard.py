@@ -26,6 +26,7 @@ from millstream.broker.groups.records import (
     decode_record,
     encode_record,
 )
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.protocol.messages.groups import CONSUMER_PROTOCOL, SHARE_PROTOCOL
 from millstream.protocol.records import ControlType
 
@@ -47,19 +48,18 @@ class GroupShard:
         broker_config: Callable[[], BrokerConfig],
         group_configs: GroupConfigs,
         cluster_topics: Topics,
-        expiry_ms: Callable[[], int],
+        clock: ExpiryClock,
         check_new_group: Callable[[str], None],
     ) -> None:
         """Create an empty shard.
 
-        `expiry_ms` returns the current time for the expiry of offsets. It does not follow a sudden forward jump of the
-        wall clock, see `ExpiryClock`. `check_new_group` raises KafkaError if the node has too many groups."""
+        `clock` decides when offsets expire. `check_new_group` raises KafkaError if the node has too many groups."""
         self.groups: dict[str, ClassicGroup | AssignedGroup[Any, Any]] = {}
         self.offsets = OffsetStore()
         self.broker_config = broker_config
         self.group_config = group_configs
         self.cluster_topics = cluster_topics
-        self._expiry_ms = expiry_ms
+        self._clock = clock
         self._check_new_group = check_new_group
 
     def check_space_for(self, group_id: str) -> None:
@@ -154,9 +154,11 @@ class GroupShard:
     def _expire_offsets(self, decision: GroupDecision) -> None:
         retention_ms = self.broker_config().offsets_retention_minutes * _MS_PER_MINUTE
         decision.may_be_split = True
-        now_ms = self._expiry_ms()
+        now_ms, dated = self._clock.expiry_ms(), self._clock.dated_by_node
         for group in self.groups.values():
-            decision.records += expired_records(group, self.offsets, now_ms=now_ms, retention_ms=retention_ms)
+            decision.records += expired_records(
+                group, self.offsets, now_ms=now_ms, retention_ms=retention_ms, dated=dated
+            )
         if decision.records:
             logger.info("deleting %d expired offsets and empty groups", len(decision.records))
 

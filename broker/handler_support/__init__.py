@@ -25,7 +25,7 @@ from millstream.broker.metadata.listener_view import ListenerView
 from millstream.broker.metadata_log import MemberAddresses, RaftQuorum
 from millstream.broker.network import ClientQuotas, NodeUsers, PeerConnection
 from millstream.broker.partition import LargeBatches, PartitionTable, TieredStorage
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.replication import LogChecks
 from millstream.broker.security import Authorizer
 from millstream.broker.security.client import ClientSecurity
@@ -44,7 +44,7 @@ async def _no_mirrors(command: bytes) -> bytes:
 @dataclass(slots=True)
 class Services:
     config: BrokerConfig
-    clock: Clock
+    clock: ExpiryClock
     slices: Slices
     metadata: MetadataPublisher
     controller: Controller

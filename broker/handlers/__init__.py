@@ -111,7 +111,7 @@ VERSIONS = {
 # What controllers serve to other nodes. API keys above 10000 are private to Millstream (protocol/messages/internal.py).
 # ApiVersions lists them for other nodes only, which use the newest version that both sides support.
 CONTROLLER_VERSIONS: dict[ApiKey | PrivateApiKey, tuple[int, int]] = {
-    PrivateApiKey.RAFT_MESSAGES: (0, 3),
+    PrivateApiKey.RAFT_MESSAGES: (0, 4),
     PrivateApiKey.JOIN_QUORUM: (0, 2),
     PrivateApiKey.FORWARD: (0, 0),
     ApiKey.API_VERSIONS: VERSIONS[ApiKey.API_VERSIONS],

@@ -55,8 +55,8 @@ logger = logging.getLogger(__name__)
 def raft_messages(services: Services, context: RequestContext, request: RaftMessagesRequest) -> RaftMessagesResponse:
     """RaftMessages: pass Raft messages to the quorum of this node.
 
-    The response only has the cluster id (since v1), the active controller (since v2) and the incarnation id of this
-    process (since v3)."""
+    The response only has the cluster id (since v1), the active controller (since v2), the incarnation id of this
+    process (since v3) and the time of this machine (since v4)."""
     senders = services.controller_senders
     if senders is None or is_allowed(services, context, CLUSTER_ACTION) or not senders.include(context.session):
         require(services, context, CLUSTER_ACTION)
@@ -75,6 +75,7 @@ def raft_messages(services: Services, context: RequestContext, request: RaftMess
         cluster_id=services.cluster_id,
         leader_id=-1 if leader_id is None else leader_id,
         incarnation_id=services.brokers.incarnation_id,
+        wall_ms=services.clock.machine_ms(),
     )
 
 

@@ -56,6 +56,7 @@ class Kind(StrEnum):
     CERTIFICATE_INVALID = "certificate_invalid"
     CERTIFICATE_EXPIRES = "certificate_expires"
     CLOCK_JUMPED = "clock_jumped"
+    CLOCK_WRONG = "clock_wrong"
     MIRROR_FAILED = "mirror_failed"
     SHARE_GROUPS_PAUSED = "share_groups_paused"
     SHARE_LOCKS_EXPIRED = "share_locks_expired"

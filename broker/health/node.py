@@ -66,7 +66,7 @@ class NodeHealth:
         offline_count: Callable[[], int],
         certificates: Callable[[], Sequence[UsedCertificate]],
         now_ms: Callable[[], int],
-        clock_has_jumped: Callable[[], bool] = lambda: False,
+        of_clocks: Callable[[], Iterable[Finding]] = tuple,
         of_replicas: Callable[[], Iterable[Finding]] = tuple,
     ) -> None:
         self._node_id = node_id
@@ -75,7 +75,7 @@ class NodeHealth:
         self._offline_count = offline_count
         self.certificates = certificates
         self._now_ms = now_ms
-        self._clock_has_jumped = clock_has_jumped
+        self._of_clocks = of_clocks
         self._of_replicas = of_replicas
         self._logged: frozenset[Finding] = frozenset()
 
@@ -85,7 +85,7 @@ class NodeHealth:
             *self._of_disk(disk),
             *self._of_partitions(),
             *self._of_replicas(),
-            *self._of_clock(),
+            *self._of_clocks(),
             *certificate_findings(self._node_id, self.certificates(), self._now_ms()),
         ]
 
@@ -169,16 +169,6 @@ class NodeHealth:
                 "Its log names them, and says what to do.",
                 self._node_id,
                 count=count,
-            )
-
-    def _of_clock(self) -> Iterator[Finding]:
-        if self._clock_has_jumped():
-            yield Finding(
-                Kind.CLOCK_JUMPED,
-                Severity.WARNING,
-                f"The clock of node {self._node_id} was set forward by more than a day",
-                "Correct it if it is wrong. Otherwise, records and offsets expire by the new time in a day.",
-                self._node_id,
             )
 
 

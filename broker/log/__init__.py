@@ -47,6 +47,7 @@ from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
+from millstream.broker.log.retention import apply_retention, dated_segment
 from millstream.broker.log.segment import Damage, Segment, offsets_text, verified_batches
 from millstream.broker.log.segment_check import STEP_BYTES, check_segment, is_damaged_at
 from millstream.broker.log.segment_repair import DamageFilling, NewSegment, looks_compacted
@@ -102,11 +103,13 @@ __all__ = [
     "TopicIdPartition",
     "Truncation",
     "Validated",
+    "apply_retention",
     "awaited",
     "check_in_place",
     "check_segment",
     "classify_names",
     "closed_segments",
+    "dated_segment",
     "decode_aborted",
     "decode_metadata",
     "dump_file",

@@ -38,6 +38,7 @@ from millstream.broker.log.segment import (
 )
 from millstream.broker.log.segment_check import DamageFound, ExpectedSegment, SegmentCheck
 from millstream.broker.log.validation import stored_outlines
+from millstream.broker.platform.clock import Dated
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import BatchHeader, map_keys
 from millstream.wal import CorruptionError, StorageError
@@ -66,7 +67,9 @@ class CompactionResult:
 class Compaction:
     """A compaction in progress; see the module docstring. Created by `LogCleaner.begin`."""
 
-    def __init__(self, work: Cleanable, now_ms: int, expiry_ms: int, memory_bytes: int, is_replicated: bool) -> None:
+    def __init__(
+        self, work: Cleanable, now_ms: int, expiry_ms: int, memory_bytes: int, is_replicated: bool, dated: Dated
+    ) -> None:
         log = work.log
         self.log = log
         # The offset up to which this compaction cleans. `run` lowers `end_offset` if the keys do not fit in memory.
@@ -75,6 +78,7 @@ class Compaction:
         self._first_dirty_offset = work.first_dirty_offset
         self._now_ms = now_ms
         self._expiry_ms = expiry_ms
+        self._dated = dated
         self._keys_max = max(1, memory_bytes // BYTES_PER_ENTRY)
         self._is_replicated = is_replicated
         self._segments = [s for s in log.segments[:-1] if s.base_offset < work.end_offset]
@@ -116,6 +120,7 @@ class Compaction:
                 self._last_offsets,
                 self.end_offset,
                 self._is_replicated,
+                self._dated,
             )
             self._map_offsets(disk, rules)
             transactions = CleanedTransactions(self._aborted)

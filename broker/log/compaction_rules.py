@@ -33,6 +33,7 @@ from operator import itemgetter
 from millstream.broker.log.indexes import AbortedTransaction
 from millstream.broker.log.log_config import LONG_MAX
 from millstream.broker.log.validation import DECOMPRESSED_BYTES_MAX
+from millstream.broker.platform.clock import Dated
 from millstream.protocol.records import (
     BatchHeader,
     ControlType,
@@ -58,7 +59,7 @@ class CleaningRules:
     """Parameters of one compaction.
 
     A delete horizon is the time from which a tombstone or marker may be removed. New horizons are counted from
-    `now_ms`, and existing ones are compared with `expiry_ms`.
+    `now_ms`, and existing ones are compared with `expiry_ms`. `dated` corrects those of a clock that was behind.
 
     `offsets` maps each key in the uncompacted part of the log to its latest record. It also has the tombstones that are
     past their horizon. `map_keys` fills it, in offset order.
@@ -73,6 +74,7 @@ class CleaningRules:
     last_offsets: dict[int, tuple[int, int]]
     end_offset: int
     is_replicated: bool
+    dated: Dated
 
     @property
     def new_horizon_ms(self) -> int | None:
@@ -84,7 +86,9 @@ class CleaningRules:
 
     def is_past_horizon(self, header: BatchHeader) -> bool:
         """Whether the tombstones or the marker of a batch may be removed."""
-        return self.is_replicated and header.has_delete_horizon and self.expiry_ms >= header.base_timestamp
+        if not (self.is_replicated and header.has_delete_horizon):
+            return False
+        return self.expiry_ms - self.dated(header.base_timestamp - self.delete_retention_ms) >= self.delete_retention_ms
 
 
 def clean_batch(

@@ -24,6 +24,7 @@ from millstream.broker.log.log_manager import LogManager
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.segment_check import DamageFound
+from millstream.broker.platform.clock import Dated, as_written
 from millstream.wal import CorruptionError, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
@@ -114,12 +115,14 @@ class LogCleaner:
         """Durably mark the whole log as not compacted. Raises StorageError."""
         self._logs.files.forget_cleaned(self._logs.disk, log)
 
-    def begin(self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool) -> Compaction:
+    def begin(
+        self, work: Cleanable, now_ms: int, *, expiry_ms: int, is_replicated: bool, dated: Dated = as_written
+    ) -> Compaction:
         """Begin the compaction of the log that `choose` returned.
 
-        `expiry_ms`: the current time for the expiry of tombstones. Unlike `now_ms`, it does not follow a sudden forward
-        jump of the wall clock (`ExpiryClock`). `is_replicated`: whether all replicas are in sync."""
-        self._running = Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated)
+        `expiry_ms` and `dated` decide which tombstones have expired, see `ExpiryClock`.
+        `is_replicated`: whether all replicas are in sync."""
+        self._running = Compaction(work, now_ms, expiry_ms, self._memory_bytes(), is_replicated, dated)
         return self._running
 
     def failed(self, log: PartitionLog, error: StorageError, now_ms: int) -> None:

@@ -43,7 +43,6 @@ from millstream.broker.log.partition_directory import (
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.recovery import create_log, has_records
 from millstream.broker.log.replay import LogReplay
-from millstream.broker.log.retention import apply_retention
 from millstream.broker.log.synced_entries import SyncedLogs
 from millstream.broker.log.unsynced_tail import LaterSegments
 from millstream.protocol import TopicIdPartition, TopicPartition
@@ -453,16 +452,11 @@ class LogManager:
 
     # --- housekeeping ----------------------------------------------------------------------------------------------
 
-    def apply_retention(
-        self, log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None = None
-    ) -> int:
-        return apply_retention(log, now_ms, high_watermark, remote_end_offset)
-
-    def expire_producers(self, now_ms: int, expiration_ms: int) -> Steps[None]:
+    def expire_producers(self, now_ms: int, expiration_ms: int, uptime_ms: int) -> Steps[None]:
         self.producer_limit.report()
         for log in list(self.logs.values()):
             if not log.is_closed:
-                yield from log.expire_producers(now_ms, expiration_ms)
+                yield from log.expire_producers(now_ms, expiration_ms, uptime_ms)
             yield
 
     def begin_checkpoint(self, sequence: int) -> Checkpoint:

@@ -530,9 +530,9 @@ class PartitionLog:
         if states is not None:
             states.first_batches.clear()
 
-    def expire_producers(self, now_ms: int, expiration_ms: int) -> Steps[int]:
+    def expire_producers(self, now_ms: int, expiration_ms: int, uptime_ms: int) -> Steps[int]:
         """Remove producers that were idle for `expiration_ms`. Returns their number."""
-        return self.producer_states.expire(now_ms, expiration_ms, self.log_end_offset)
+        return self.producer_states.expire(now_ms, expiration_ms, self.log_end_offset, uptime_ms)
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """KIP-98: end offset for read_committed. A transaction is complete once its marker is below the high

@@ -122,7 +122,7 @@ class ProducerStates:
         self.old_until = 0
         # The log end offset at which this state was read from the disk. 0 after the first call of `expire`.
         self.restored_until = 0
-        # (time, log end offset) of earlier calls of `expire`, oldest first.
+        # (uptime, log end offset) of earlier calls of `expire`, oldest first.
         self._checks: list[tuple[int, int]] = []
 
     @classmethod
@@ -446,18 +446,18 @@ class ProducerStates:
         oldest = min(start for start, _ in unreplicated)
         return oldest if first is None else min(first, oldest)
 
-    def expire(self, now_ms: int, expiration_ms: int, end_offset: int) -> Steps[int]:
+    def expire(self, now_ms: int, expiration_ms: int, end_offset: int, uptime_ms: int) -> Steps[int]:
         """Remove producers that were idle for `expiration_ms` and have no open transaction. Returns their number.
 
         `end_offset` is the log end offset. It is remembered, so that later calls can tell which producers have written
-        since."""
+        since. The time between calls is counted in `uptime_ms`, which does not jump."""
         if self.restored_until and expiration_ms > RESTORED_KEPT_MS:
-            self._checks.append((now_ms + RESTORED_KEPT_MS - expiration_ms, self.restored_until))
+            self._checks.append((uptime_ms + RESTORED_KEPT_MS - expiration_ms, self.restored_until))
         self.restored_until = 0
-        while self._checks and self._checks[0][0] <= now_ms - expiration_ms:
+        while self._checks and self._checks[0][0] <= uptime_ms - expiration_ms:
             self.old_until = self._checks.pop(0)[1]
-        if not self._checks or now_ms - self._checks[-1][0] >= expiration_ms // CHECKS_KEPT:
-            self._checks.append((now_ms, end_offset))
+        if not self._checks or uptime_ms - self._checks[-1][0] >= expiration_ms // CHECKS_KEPT:
+            self._checks.append((uptime_ms, end_offset))
         expiration = Expiration(now_ms - expiration_ms, self.old_until)
         old = [
             producer_id

@@ -4,6 +4,9 @@ A segment is deleted if it is too old, if the log is too large, or if it ends be
 starts with the oldest segment and stops at the high watermark. The age of a segment is that of its newest record, or
 of its file if no record has a timestamp.
 
+Unlike in Kafka, only the leader decides that records are too old. A follower deletes an old segment when the leader's
+log start offset has passed it. Otherwise a follower with a wrong clock could later lead without the records.
+
 With tiered storage (KIP-405), `local.retention.*` replaces `retention.*`, and only segments that the remote log has are
 deleted. Expired remote segments are deleted by `extensions/tiering`.
 
@@ -14,12 +17,24 @@ renamed to `.deleted`, and a worker thread removes them after `file.delete.delay
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from itertools import islice
+
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.broker.log.segment import Segment
+from millstream.broker.platform.clock import Dated, as_written
 
 
-def apply_retention(log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None = None) -> int:
+def apply_retention(
+    log: PartitionLog,
+    now_ms: int,
+    high_watermark: int,
+    remote_end_offset: int | None = None,
+    *,
+    is_leader: bool = True,
+    dated: Dated = as_written,
+) -> int:
     """Delete segments below the high watermark by time, size and log start offset. Returns their number.
 
     `remote_end_offset` is the end of the records in remote segments, or None if tiered storage is off."""
@@ -29,10 +44,22 @@ def apply_retention(log: PartitionLog, now_ms: int, high_watermark: int, remote_
     if now_ms > log.appender.roll_timestamp and log.active.size_bytes and log.active.max_timestamp < 0:
         # Apply `segment.ms` by the clock, because appends of records without timestamps never trigger it.
         log.roll()
-    expired = _expired_count(log, now_ms, high_watermark, remote_end_offset)
+    old_end_offset = high_watermark if is_leader else log.log_start_offset
+    expired = _expired_count(log, now_ms, high_watermark, remote_end_offset, old_end_offset, dated)
     if expired:
         log.delete_oldest_segments(expired)
     return expired
+
+
+def dated_segment(timestamp: int, later_timestamps: Iterable[int], dated: Dated) -> int:
+    """The time from which the age of a segment counts. `later_timestamps` are those of the segments after it.
+
+    A device may start with the same wrong time every day, and `dated` then takes an old segment for a new one. So a
+    segment is never younger than the next one with a right time."""
+    corrected = dated(timestamp)
+    if corrected == timestamp:
+        return timestamp
+    return min(corrected, next((each for each in later_timestamps if dated(each) == each > timestamp), corrected))
 
 
 def _has_expired_locally(active: Segment, config: LogConfig, now_ms: int) -> bool:
@@ -40,8 +67,17 @@ def _has_expired_locally(active: Segment, config: LogConfig, now_ms: int) -> boo
     return active.size_bytes > 0 and 0 <= config.effective_local_retention_ms < now_ms - active.age_timestamp
 
 
-def _expired_count(log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None) -> int:
-    """Returns how many of the oldest segments can be deleted. This may include the active one."""
+def _expired_count(
+    log: PartitionLog,
+    now_ms: int,
+    high_watermark: int,
+    remote_end_offset: int | None,
+    old_end_offset: int,
+    dated: Dated,
+) -> int:
+    """Returns how many of the oldest segments can be deleted. This may include the active one.
+
+    Only records before `old_end_offset` are deleted for their age."""
     segments, config = log.segments, log.config
     has_pending = log.log_end_offset > log.written_end_offset
     retention_ms, retention_bytes = config.retention_ms, config.retention_bytes
@@ -61,7 +97,9 @@ def _expired_count(log: PartitionLog, now_ms: int, high_watermark: int, remote_e
         if end_offset > high_watermark or (is_active and (has_pending or not segment.size_bytes)):
             break
         is_kept = remote_end_offset is not None and end_offset > remote_end_offset
-        too_old = not is_kept and has_limits and 0 <= retention_ms < now_ms - segment.age_timestamp
+        may_age = not is_kept and has_limits and retention_ms >= 0 and end_offset <= old_end_offset
+        later = (each.age_timestamp for each in islice(segments, index + 1, None))
+        too_old = may_age and retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
         too_much = not is_kept and excess_bytes >= segment.size_bytes > 0 and not is_active
         before_start = end_offset <= log.log_start_offset and not is_active
         if not (too_old or too_much or before_start):

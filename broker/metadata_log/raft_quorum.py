@@ -26,7 +26,7 @@ from millstream.broker.metadata_log.ready_loop import ReadyLoop, SnapshotTaker
 from millstream.broker.metadata_log.snapshot_file import Snapshot
 from millstream.broker.metadata_log.transport import Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
-from millstream.broker.platform.clock import Clock, SystemClock
+from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_uptime_ms
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import (
     NO_NODE,
@@ -80,7 +80,7 @@ class RaftQuorum:
         transport: Transport | None = None,
         on_failure: Callable[[Exception], None] = lambda reason: None,
         random_source: random.Random | None = None,
-        clock: Clock | None = None,
+        clock: ExpiryClock | None = None,
         make_room: Callable[[], None] = lambda: None,
     ) -> None:
         """`make_room` is called when the disk is too full for a change."""
@@ -93,7 +93,7 @@ class RaftQuorum:
         self._peers = Peers(node_id, transport)
         self._on_failure = on_failure
         self._random = random_source or random.Random()
-        self._clock = clock or SystemClock()
+        self._clock = clock or ExpiryClock(SystemClock(), read_uptime_ms)
         self.watch = LeadershipWatch()
         self._soft = SoftState(Role.FOLLOWER, NO_NODE, 0, self._settings.bootstrap)
         self._active_term = -1
@@ -183,7 +183,7 @@ class RaftQuorum:
             settings.raft_config(self._node_id),
             self._storage,
             jitter=self._random.randrange,
-            term_min=lambda: min((self._clock.now_ms() - TERMS_BEGIN_MS) // 1000, TERM_OF_CLOCK_MAX),
+            term_min=lambda: min((self._clock.earliest_ms() - TERMS_BEGIN_MS) // 1000, TERM_OF_CLOCK_MAX),
         )
         self._readies = ReadyLoop(
             self._node,

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 from millstream.broker.metadata import FeatureRange
@@ -21,9 +22,8 @@ from millstream.raft import Message, encode_message
 logger = logging.getLogger(__name__)
 
 VERSION = 0
-# The first version of RaftMessages whose response has the cluster id.
-VERSION_WITH_CLUSTER_ID = 1
 VERSION_WITH_INCARNATION = 3
+VERSION_WITH_CLOCK = 4
 # How many messages are kept while a connection is being made. Enough for an election, not for replicating a log.
 MESSAGES_KEPT_MAX = 64
 # How many different problems with one member are logged until it answers again.
@@ -31,6 +31,9 @@ PROBLEMS_LOGGED_MAX = 8
 # The timeout of an empty request that checks whether another node is alive. It is long, because a timeout closes the
 # connection, and a node that is only slow must keep it.
 PROBE_TIMEOUT_MS = 60_000.0
+
+# Gets the id of a node, the time that it answered, and the round trip in ms.
+OnClock = Callable[[int, int, int], None]
 
 
 class Transport(Protocol):
@@ -78,7 +81,9 @@ class RaftTransport:
         cluster_id: Callable[[], str | None],
         loop: asyncio.AbstractEventLoop,
         connector: PeerConnector,
+        on_clock: OnClock,
     ) -> None:
+        self._on_clock = on_clock
         self._connector = connector
         self._node_id = node_id
         self._address_of = address_of
@@ -103,7 +108,7 @@ class RaftTransport:
         connection = self._connector.connection(
             lambda: self._address_of(node_id), client_id=f"raft-{self._node_id}", node_id=node_id
         )
-        return _Peer(node_id, connection, self._request, self._observer, self._loop)
+        return _Peer(node_id, connection, self._request, self._observer, self._loop, self._on_clock)
 
     def send(self, messages: Sequence[Message]) -> None:
         by_peer: dict[int, list[bytes]] = {}
@@ -145,6 +150,11 @@ class RaftTransport:
         )
         return answer.incarnation_id
 
+    def read_clocks(self) -> None:
+        """Ask the connected members for their time. `on_clock` gets the answers."""
+        for peer in self._peers.values():
+            peer.read_clock()
+
     async def stop(self) -> None:
         peers, self._peers = list(self._peers.values()), {}
         for peer in peers:
@@ -170,6 +180,7 @@ class _Peer:
         request: Callable[[list[bytes]], RaftMessagesRequest],
         observer: ConnectionObserver,
         loop: asyncio.AbstractEventLoop,
+        on_clock: OnClock,
     ) -> None:
         self.node_id = node_id
         self.connection = connection
@@ -177,6 +188,9 @@ class _Peer:
         self.cluster_id: str | None = None
         self._request = request
         self._observer = observer
+        self._loop = loop
+        self._on_clock = on_clock
+        self._reading_clock: asyncio.Task[None] | None = None
         self._kept: list[bytes] = []
         self._is_lost = False
         self._logged: set[str] = set()
@@ -191,8 +205,28 @@ class _Peer:
         del self._kept[:-MESSAGES_KEPT_MAX]
         self._observer.peer_unreachable(self.node_id)
 
+    def read_clock(self) -> None:
+        if self.connection.is_connected and (self._reading_clock is None or self._reading_clock.done()):
+            self._reading_clock = self._loop.create_task(self._read_clock(), name=f"clock-of-{self.node_id}")
+
+    async def _read_clock(self) -> None:
+        with suppress(PeerUnreachable):  # the next connection reads the clock again
+            await self._ask(self._request([]))
+
+    async def _ask(self, request: RaftMessagesRequest) -> RaftMessagesResponse:
+        """Send a request, and report the time in its answer. Raises PeerUnreachable."""
+        sent_s = self._loop.time()
+        answer = await self.connection.send(
+            request, RaftMessagesResponse, version=VERSION_WITH_CLOCK, timeout_ms=PROBE_TIMEOUT_MS
+        )
+        if not answer.error_code:
+            self._on_clock(self.node_id, answer.wall_ms, int((self._loop.time() - sent_s) * 1000))
+        return answer
+
     def close(self) -> None:
         self.task.cancel()
+        if self._reading_clock is not None:
+            self._reading_clock.cancel()
         self.connection.close()
 
     async def _keep_connected(self) -> None:
@@ -211,9 +245,7 @@ class _Peer:
         await self.connection.connect()
         # Build the request only after connecting, because this node may have learned its cluster id in the meantime.
         request = self._request([])
-        answer = await self.connection.send(
-            request, RaftMessagesResponse, version=VERSION_WITH_CLUSTER_ID, timeout_ms=PROBE_TIMEOUT_MS
-        )
+        answer = await self._ask(request)
         self._learn_cluster(answer.cluster_id)
 
     def _learn_cluster(self, cluster_id: str) -> None:

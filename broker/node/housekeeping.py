@@ -24,12 +24,14 @@ from millstream.broker.log import (
     LogCleaner,
     LogManager,
     PartitionLog,
+    apply_retention,
     remove_paths,
 )
 from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE
 from millstream.broker.partition import Partition, PartitionTable
 from millstream.broker.platform.clock import Clock, ExpiryClock
 from millstream.broker.platform.descriptors import DescriptorWatch
+from millstream.protocol.errors import KafkaError
 from millstream.wal import Filesystem, Journal, StorageError, SyncFailed
 
 logger = logging.getLogger(__name__)
@@ -50,6 +52,8 @@ REMOVAL_CHECK_S = 1.0
 LATE_TRANSACTIONS_CHECK_S = 300.0
 # The shortest pause between compaction runs, so that log.cleaner.backoff.ms=0 does not keep the event loop busy.
 COMPACTION_PERIOD_S_MIN = 0.1
+# How long a test that applies retention waits for followers. It may have paused one.
+FOLLOWERS_TIMEOUT_MS = 3_000
 # Logs checked for retention before the event loop serves requests again.
 LOGS_PER_STEP = 50
 # How many journal entries are replayed at a time. Between two such steps, the event loop serves requests.
@@ -228,7 +232,19 @@ class Housekeeping:
                 await asyncio.sleep(0)
         await self._free_space(shortened)
         expiration_ms = self._config().producer_id_expiration_ms
-        await self._slices.run(self._logs.expire_producers(self._clock.expiry_ms(), expiration_ms))
+        expiring = self._logs.expire_producers(self._clock.expiry_ms(), expiration_ms, self._clock.uptime_ms())
+        await self._slices.run(expiring)
+
+    async def apply_retention_everywhere(self) -> None:
+        """Apply retention, and wait until the followers have dropped the same records. For tests."""
+
+        async def wait_for_followers(partition: Partition) -> None:
+            with suppress(KafkaError):  # this node does not lead it, or a follower will drop the records later
+                await partition.delete_records_before(partition.log.log_start_offset, timeout_ms=FOLLOWERS_TIMEOUT_MS)
+
+        starts = {partition: partition.log.log_start_offset for partition in self._partitions}
+        await self.apply_retention()
+        await asyncio.gather(*[wait_for_followers(p) for p, start in starts.items() if p.log.log_start_offset > start])
 
     async def _free_space(self, logs: list[PartitionLog]) -> None:
         """Make a checkpoint of these logs, and remove deleted files.
@@ -249,13 +265,19 @@ class Housekeeping:
             self._postponed_retention = partition
             return False
         try:
-            deleted = self._logs.apply_retention(
-                log, self._clock.expiry_ms(), partition.high_watermark, self._remote_end_offset(partition)
+            deleted = apply_retention(
+                log,
+                self._clock.expiry_ms(),
+                partition.high_watermark,
+                self._remote_end_offset(partition),
+                is_leader=partition.leading is not None,
+                dated=self._clock.dated,
             )
         except StorageError as error:
             logger.error("retention of %s failed; the next check tries again: %s", log, error)
             return False
         if deleted:
+            partition.readers.offsets_moved()  # followers wait for the new log start offset
             start = log.log_start_offset
             logger.info("retention deleted %d segments of %s, which now starts at offset %d", deleted, log, start)
         return deleted > 0
@@ -272,8 +294,10 @@ class Housekeeping:
             is_durable = self._config().flush == "commit"
             self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE) if is_durable else (CONSUMER_OFFSETS,))
             # Only synced segments can be compacted.
-            await self._sync_now(self._cleaner.waiting_for_checkpoint(self._clock.now_ms(), self._high_watermark_of))
-            while (work := self._cleaner.choose(self._clock.now_ms(), self._high_watermark_of)) is not None:
+            await self._sync_now(
+                self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)
+            )
+            while (work := self._cleaner.choose(self._clock.earliest_ms(), self._high_watermark_of)) is not None:
                 with self._changing_files() as is_allowed:
                     if not is_allowed or not await self._compact_one(work):
                         return
@@ -292,7 +316,7 @@ class Housekeeping:
                 works = [w for w in self._candidates() if w.is_unfinished and w.is_due and w.log in compacted]
 
     def _candidates(self) -> list[Cleanable]:
-        return list(self._cleaner.candidates(self._clock.now_ms(), self._high_watermark_of))
+        return list(self._cleaner.candidates(self._clock.earliest_ms(), self._high_watermark_of))
 
     async def _compact_one(self, work: Cleanable) -> bool:
         """Compact one log. Returns False if the next compaction should wait for the back-off."""
@@ -312,11 +336,15 @@ class Housekeeping:
         try:
             is_replicated = self._partitions.is_fully_replicated(work.log)
             compaction = self._cleaner.begin(
-                work, self._clock.now_ms(), expiry_ms=self._clock.expiry_ms(), is_replicated=is_replicated
+                work,
+                self._clock.now_ms(),
+                expiry_ms=self._clock.expiry_ms(),
+                is_replicated=is_replicated,
+                dated=self._clock.dated_by_node,
             )
             await in_worker(compaction.run)
         except StorageError as error:
-            self._cleaner.failed(work.log, error, self._clock.now_ms())
+            self._cleaner.failed(work.log, error, self._clock.earliest_ms())
             return True
         if not self._cleaner.finish(compaction):
             # The log changed during the compaction. Try again after the back-off, not in an endless loop.
@@ -376,7 +404,7 @@ class Housekeeping:
         except StorageError as error:
             failure = error
         async with self._checkpoint_lock:
-            self._logs.finish_reopening(self._clock.now_ms(), failure)
+            self._logs.finish_reopening(self._clock.monotonic_ms(), failure)
             # A StorageError here means that the journal has failed. It can be ignored, because a failed journal also
             # refuses all later entries.
             with suppress(StorageError):
@@ -398,7 +426,7 @@ class Housekeeping:
         # An unreadable disk is ignored here, because the health checks report it.
         with suppress(OSError):
             state = DiskState(self._filesystem.free_bytes(directory), self._filesystem.total_bytes(directory))
-        due = self._logs.take_deleted(self._clock.now_ms(), at_once=state.is_full or state.is_nearly_full)
+        due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or state.is_nearly_full)
         if due:
             await in_worker(remove_paths, self._filesystem, due)
 

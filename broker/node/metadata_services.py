@@ -13,6 +13,7 @@ from functools import cache, partial
 
 from millstream.broker.cluster import (
     BrokerLifecycle,
+    ClockComparison,
     ClusterIdentity,
     ControllerChannel,
     ControllerSenders,
@@ -125,6 +126,12 @@ class MetadataServices:
         config, identity = self._config, self._identity
         identity.follow(self._publisher)
         self.members = MemberAddresses(member_addresses(config), self._publisher)
+        self.clocks = ClockComparison(
+            self._core.clock,
+            machines=lambda: {node_id: each.machine for node_id, each in self._publisher.image.brokers.items()},
+            machine=config.broker_machine,
+            is_only_voter=self._is_only_voter,
+        )
         self._transport = transport = RaftTransport(
             node_id=config.node_id,
             address_of=self.members.address_of,
@@ -132,6 +139,7 @@ class MetadataServices:
             cluster_id=lambda: identity.cluster_id or None,
             loop=self._core.loop,
             connector=self._connector,
+            on_clock=self.clocks.add,
         )
         self.departures = Departures(
             self._publisher,
@@ -171,6 +179,9 @@ class MetadataServices:
             connector=self._connector,
             on_no_messages=self._log_does_not_arrive,
         )
+
+    def _is_only_voter(self) -> bool:
+        return list(self.quorum.configuration.voters) == [self._config.node_id]
 
     def _log_does_not_arrive(self) -> None:
         """Report that no Raft message has arrived, although a controller accepted this node seconds ago."""
@@ -266,6 +277,7 @@ class MetadataServices:
         if self._config.controller_listeners:
             self.members.learn(self._config.node_id, self._own_address())
         await self.quorum.start(self._publisher)
+        self.clocks.update()
         self._joiner.start()
         if self.quorum.is_leader:
             await self.controller.begin_cluster(self._identity.cluster_id or self.controller.image.cluster_id)
@@ -292,6 +304,10 @@ class MetadataServices:
         self.channel.close()
         self.departures.close()
         await self.quorum.stop()
+
+    async def read_clocks(self) -> None:
+        self.clocks.update()
+        self._transport.read_clocks()
 
     def connection_to(self, node_id: int, client_id: str) -> PeerConnection:
         """A connection to the inter-broker listener of another node."""

@@ -24,13 +24,14 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 
-from millstream.broker.cluster import ClusterIdentity
+from millstream.broker.cluster import READ_CLOCKS_S, ClusterIdentity, last_write_ms
 from millstream.broker.config import BrokerConfig, DynamicConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handlers import APIS, CONTROLLER_APIS, NODE_APIS
+from millstream.broker.health.clocks import clock_findings
 from millstream.broker.health.disk import Disk
 from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import CREATION_ID_END
@@ -201,7 +202,7 @@ class Node:
             config,
             self._filesystem,
             files_max=self._descriptors.files_max,
-            now_ms=self._core.clock.now_ms(),
+            now_ms=self._core.clock.monotonic_ms(),
             new_creation_id=partial(self._platform.rng.randrange, 1, CREATION_ID_END),
             boot_id=self._platform.read_boot_id(),
             reserve=self._reserve,
@@ -268,6 +269,7 @@ class Node:
         self._partition_services.start_replication(self._background)
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)
         self._security.watch_files(self._background)
+        self._background.every(READ_CLOCKS_S, "clocks", self._metadata_services.read_clocks)
         self._background.every(HEALTH_CHECK_S, "health", self._health.log_changes)
         if config.delegation_token_secret_key:
             period_s = config.delegation_token_expiry_check_interval_ms / 1000
@@ -299,10 +301,11 @@ class Node:
     def _build_core(self) -> None:
         self._publisher = MetadataPublisher()
         loop = asyncio.get_running_loop()
+        written_ms = last_write_ms(self._filesystem, self.data_directory)
         self._core = NodeCore(
             self._dynamic_config,
             self._platform,
-            ExpiryClock(self._platform.clock, self._platform.uptime_ms),
+            ExpiryClock(self._platform.clock, self._platform.uptime_ms, last_write_ms=written_ms, others=None),
             self._publisher,
             loop,
             Slices(loop, now_ms=self._platform.working_ms),
@@ -340,8 +343,8 @@ class Node:
             self._state,
             offline_count=lambda: self._partitions.offline_count,
             certificates=self._security.used_certificates,
-            now_ms=self._core.clock.now_ms,
-            clock_has_jumped=lambda: self._core.clock.has_jumped,
+            now_ms=self._core.clock.machine_ms,
+            of_clocks=partial(clock_findings, config.node_id, self._core.clock, self._metadata_services.clocks),
             of_replicas=lambda: [
                 *self._partition_services.findings(),
                 *self._coordinators.findings(),

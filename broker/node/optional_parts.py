@@ -399,6 +399,6 @@ def build_fault_control(
     return FaultControl(
         config.test_control_directory or f"{config.data_directory}/test-control",
         config.node_id,
-        {"retention": housekeeping.apply_retention, "compaction": housekeeping.compact_everything},
+        {"retention": housekeeping.apply_retention_everywhere, "compaction": housekeeping.compact_everything},
         lambda ms: share_partitions().pass_time(ms),
     )

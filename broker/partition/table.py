@@ -190,7 +190,7 @@ class PartitionTable:
         deleted = [self._forget_topic(topic.topic_id) for topic in delta.deleted_topics]
         for topic in delta.deleted_topics if self._logs.offline else ():
             for assigned in topic.partitions:
-                self._logs.forget_offline(topic, assigned, self.clock.now_ms())
+                self._logs.forget_offline(topic, assigned, self.clock.monotonic_ms())
         for partitions in deleted:
             for partition in partitions.values():
                 self._close(partition, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -332,7 +332,7 @@ class PartitionTable:
             self.files.forget((topic.topic_id, assigned.partition))
             if partition is not None:
                 self._remove_replica(partition)
-            self._logs.forget_offline(topic, assigned, self.clock.now_ms())
+            self._logs.forget_offline(topic, assigned, self.clock.monotonic_ms())
             return
         self.files.assigned(topic, assigned)
         if partition is None:
@@ -452,7 +452,7 @@ class PartitionTable:
         partition.resign(error)
         self._announce(partition, None)
         self._announce_role(partition)
-        self._logs.delete(partition.log, self.clock.now_ms())
+        self._logs.delete(partition.log, self.clock.monotonic_ms())
 
     def _announce(self, partition: Partition, leader_epoch: int | None) -> None:
         self.leadership_changes += 1

@@ -11,7 +11,7 @@ from functools import partial
 from queue import SimpleQueue
 from typing import Any, Protocol
 
-from millstream.broker.platform.clock import Clock, SystemClock, read_uptime_ms
+from millstream.broker.platform.clock import MachineClock, SystemClock, read_uptime_ms
 from millstream.broker.platform.data_directory import DirectoryLock
 from millstream.broker.platform.disk_reserve import RESERVE_BYTES_MAX
 from millstream.broker.platform.host_names import LookUp, look_up
@@ -97,7 +97,7 @@ class Platform:
     because a simulated clock does not advance during a callback."""
 
     filesystem: Filesystem = field(default_factory=OsFilesystem)
-    clock: Clock = field(default_factory=SystemClock)
+    clock: MachineClock = field(default_factory=SystemClock)
     uptime_ms: Callable[[], int] = read_uptime_ms
     rng: random.Random = field(default_factory=random.SystemRandom)
     lock_directory: Callable[[str], Lock] = DirectoryLock

@@ -404,6 +404,8 @@ class Fetcher:
             is_damaged = isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE
             if is_damaged and self._on_damage is not None:
                 self._on_damage(followed.partition, self.leader_id)
+            if data.records:  # the disk may be full, and retention frees only what the leader has deleted
+                followed.partition.delete_below(min(data.log_start_offset, followed.partition.high_watermark))
             self._back_off(followed, str(error))
             return False
         followed.failures = 0

@@ -4,6 +4,9 @@
 
 A task reads the due times ahead of the members. It pauses when there are enough records to deliver, or when
 `share.delivery.delay.max.records` jobs are delayed. Members are notified when records become free.
+
+While the node's clock may be behind, a job from its future waits as if it had just been written. The due times are read
+again when the clock was set.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import DECODED_AT_ONCE_BYTES_MAX, Slices, Steps
 from millstream.broker.partition import Partition
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import DIFFERENCE_MS_MAX, ExpiryClock
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
 from millstream.broker.share_partitions.delayed_records import DelayedRecords
 from millstream.broker.share_partitions.due_times import (
@@ -57,7 +60,7 @@ class DeliveryDelays:
         locks: RecordLocks,
         *,
         config: GroupConfig,
-        clock: Clock,
+        clock: ExpiryClock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
         on_free: Callable[[], None],
@@ -84,6 +87,8 @@ class DeliveryDelays:
         self._error: KafkaError | StorageError | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._wakes_at_ms = 0
+        # Wall time minus monotonic time at the last check. It changes when the clock is set.
+        self._origin_ms = clock.earliest_ms() - clock.monotonic_ms()
         # Flags that keep three warnings from being repeated: too many delayed jobs, a due time beyond the topic's
         # retention, and an unreadable delay header.
         self._was_full = self._has_warned = self._had_unreadable = False
@@ -130,6 +135,9 @@ class DeliveryDelays:
             raise error
         self._free_due()
         self._locks.add_new(self._partition.end_offset(isolation_of(config)))
+        self._begin_check()
+
+    def _begin_check(self) -> None:
         if self._checking is None and self._must_check():
             self._checking = self._loop.create_task(self._check(), name=f"delays-{self._name}")
             self._checking.add_done_callback(self._checked)
@@ -216,7 +224,12 @@ class DeliveryDelays:
 
     def _free_due(self) -> bool:
         """Free the jobs that are due. Returns whether members can acquire more."""
-        due = self._records.take_due(self._clock.now_ms(), self._locks.room(self._config))
+        now_ms = self._clock.earliest_ms()
+        former_ms, self._origin_ms = self._origin_ms, now_ms - self._clock.monotonic_ms()
+        if abs(self._origin_ms - former_ms) > DIFFERENCE_MS_MAX:
+            self._records.check_again()
+            self._begin_check()
+        due = self._records.take_due(now_ms, self._locks.room(self._config))
         if due:
             self._locks.add_due(due)
         self._schedule()
@@ -230,7 +243,7 @@ class DeliveryDelays:
         if due_ms is None or not self._locks.room(self._config):
             return
         now_ms = self._clock.monotonic_ms()
-        wait_ms = min(max(due_ms - self._clock.now_ms(), 0), CLOCK_CHECK_MS)
+        wait_ms = min(max(due_ms - self._clock.earliest_ms(), 0), CLOCK_CHECK_MS)
         if self._timer is not None:
             if self._wakes_at_ms <= now_ms + wait_ms:
                 return
@@ -297,7 +310,10 @@ class DeliveryDelays:
             while (offset := self._records.next_unchecked) is not None and start_offset <= offset < header.next_offset:
                 config = self._config
                 earlier_ms = skipped_ms(self._skipped, header.max_timestamp) if self._skipped else 0
-                find = {"delay_ms": config.share_delivery_delay_ms, "now_ms": self._clock.now_ms() + earlier_ms}
+                now_ms = self._clock.earliest_ms()
+                if self._clock.may_be_later:
+                    earlier_ms += max(header.max_timestamp - now_ms, 0)
+                find = {"delay_ms": config.share_delivery_delay_ms, "now_ms": now_ms + earlier_ms}
                 if header.is_control or Span(header.base_offset, header.last_offset) in hidden:
                     delayed = []
                 elif _is_short(header):
@@ -307,7 +323,8 @@ class DeliveryDelays:
                     yield finding
                     delayed = finding.result()
                 has_same_rule = config.share_delivery_delay_ms == self._config.share_delivery_delay_ms
-                if has_same_rule and self._records.next_unchecked == offset:
+                has_same_clock = abs(self._clock.earliest_ms() - now_ms) <= DIFFERENCE_MS_MAX
+                if has_same_rule and has_same_clock and self._records.next_unchecked == offset:
                     has_due = self._add_checked(header, delayed, earlier_ms) or has_due
                 yield
             start_offset = max(start_offset, header.next_offset)

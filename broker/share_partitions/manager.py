@@ -10,7 +10,7 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.partition import Partition, PartitionTable, RemoteRecords
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.request import Deferred
 from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId
@@ -42,7 +42,7 @@ class SharePartitionManager:
         self,
         config: BrokerConfig,
         *,
-        clock: Clock,
+        clock: ExpiryClock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
         states: ShareStateClient,

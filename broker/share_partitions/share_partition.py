@@ -13,7 +13,7 @@ from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.log import TimestampOffset
 from millstream.broker.partition import Partition, RemoteRecords
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import NO_START_OFFSET, SharePartitionId, decoded_batches
 from millstream.broker.share_coordinator.state_batches import RecordState, StateBatch, merge
@@ -103,7 +103,7 @@ class SharePartition:
         *,
         states: ShareStateClient,
         config: Callable[[], GroupConfig],
-        clock: Clock,
+        clock: ExpiryClock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
         releasing: asyncio.Semaphore,
@@ -166,7 +166,7 @@ class SharePartition:
         Returns None if no search is necessary."""
         if stored.error_code or stored.start_offset != NO_START_OFFSET:
             return None
-        return self._log.search_remote(self._config(), self._clock.now_ms())
+        return self._log.search_remote(self._config(), self._clock.earliest_ms())
 
     def cache_start(self, stored: ReadShareGroupStateResponsePartitionResult) -> Steps[None]:
         """Keep `load` from waiting for the disk when it chooses the start of a new group."""
@@ -190,7 +190,7 @@ class SharePartition:
         start_offset = stored.start_offset
         if start_offset == NO_START_OFFSET:
             try:
-                first_offset = self._log.first_offset(self._config(), self._clock.now_ms())
+                first_offset = self._log.first_offset(self._config(), self._clock.earliest_ms())
                 self._locks = RecordLocks(first_offset if first_remote is None else first_remote.offset)
             except StorageError as error:
                 logger.error("cannot look up where %s begins in %s: %s", self.identity.group_id, self.partition, error)
@@ -299,7 +299,7 @@ class SharePartition:
         )
         if not records or (len(records) > limits.size_bytes and not is_first):
             return False
-        oldest_ms = oldest_timestamp(config, self._clock.now_ms())
+        oldest_ms = oldest_timestamp(config, self._clock.expiry_ms())
         found = scan(records, offset, aborted, records_max=records_max, oldest_ms=oldest_ms)
         if found.expired and self._delays is not None:
             expired_jobs = self._delays.still_expired(found, oldest_ms)

@@ -10,7 +10,7 @@ from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.partition import Partition, RemoteRecords
-from millstream.broker.platform.clock import Clock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.share_coordinator.client import ShareStateClient
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.dead_letter_queues import DeadLetterQueues
@@ -39,7 +39,7 @@ class SharePartitionTable:
         states: ShareStateClient,
         config_of: Callable[[str], GroupConfig],
         *,
-        clock: Clock,
+        clock: ExpiryClock,
         loop: asyncio.AbstractEventLoop,
         slices: Slices,
         queues: DeadLetterQueues,

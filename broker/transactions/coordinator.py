@@ -102,7 +102,7 @@ class TransactionCoordinator:
             limits=self._limits,
             transaction_version=lambda: finalized(self._publisher.image)[TRANSACTION_VERSION],
             send_markers=partial(self._markers.begin, index),
-            expiry_ms=self._clock.expiry_ms,
+            clock=self._clock,
         )
 
     # --- metadata changes --------------------------------------------------------------------------------------

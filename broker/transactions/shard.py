@@ -9,6 +9,7 @@ from typing import TypeAlias
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.coordination import DataNeeded, Decision, Reply, TimerKey, TransactionalProducer
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.transactions import transaction as rules
 from millstream.broker.transactions.limits import TransactionLimits
 from millstream.broker.transactions.records import TransactionRecord, decode_record, encode_record
@@ -46,8 +47,7 @@ class TransactionShard:
     """The transactional ids that one partition of `__transaction_state` stores.
 
     `coordinator_epoch` is the leader epoch of the partition. `transaction_version` returns the present level of the
-    feature transaction.version. `limits` are the broker's limits for transactions. `expiry_ms` returns the time by
-    which ids expire, see `ExpiryClock`.
+    feature transaction.version. `limits` are the broker's limits for transactions. `clock` decides when ids expire.
 
     `send_markers` is called once a transaction's outcome is committed to the log, and again after a failover."""
 
@@ -59,7 +59,7 @@ class TransactionShard:
         limits: TransactionLimits,
         transaction_version: Callable[[], int],
         send_markers: Callable[[PreparedTransaction], None],
-        expiry_ms: Callable[[], int],
+        clock: ExpiryClock,
     ) -> None:
         self.transactions: dict[str, Transaction] = {}
         self.open_partition_count = 0
@@ -68,7 +68,7 @@ class TransactionShard:
         self._coordinator_epoch = coordinator_epoch
         self._transaction_version = transaction_version
         self._send_markers = send_markers
-        self._expiry_ms = expiry_ms
+        self._clock = clock
         # Requests that begin the next transaction, by transactional id. They wait until the previous one is complete.
         self._waiting: dict[str, list[tuple[Callable[[TransactionDecision], None], Reply]]] = {}
 
@@ -103,7 +103,9 @@ class TransactionShard:
         prepared = []
         for transactional_id, transaction in self.transactions.items():
             if transaction.state is TransactionState.ONGOING:
-                decision.schedule((_TIMEOUT, transactional_id), max(transaction.deadline_ms - decision.now_ms, 0))
+                # The deadline is further away than the timeout if this clock is behind the one that set it.
+                left_ms = min(transaction.deadline_ms - decision.now_ms, transaction.timeout_ms)
+                decision.schedule((_TIMEOUT, transactional_id), max(left_ms, 0))
             elif transaction.state.is_prepared:
                 prepared.append(PreparedTransaction(transactional_id, transaction, self._coordinator_epoch))
 
@@ -139,11 +141,11 @@ class TransactionShard:
 
     def _delete_expired_ids(self, decision: TransactionDecision) -> None:
         decision.may_be_split = True
-        now_ms, expiration_ms = self._expiry_ms(), self._config.transactional_id_expiration_ms
+        now_ms, expiration_ms = self._clock.expiry_ms(), self._config.transactional_id_expiration_ms
         decision.records += [
             TransactionRecord(transactional_id, None)
             for transactional_id, transaction in self.transactions.items()
-            if rules.is_expired(transaction, now_ms, expiration_ms)
+            if rules.is_expired(transaction, now_ms, expiration_ms, self._clock.dated_by_node)
         ]
 
     # --- requests of producers -----------------------------------------------------------------------------------

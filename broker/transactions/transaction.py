@@ -27,6 +27,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from enum import IntEnum
 
+from millstream.broker.platform.clock import Dated, as_written
 from millstream.protocol import TopicPartition
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -341,10 +342,10 @@ def _completed(committed: bool) -> TransactionState:
     return TransactionState.COMPLETE_COMMIT if committed else TransactionState.COMPLETE_ABORT
 
 
-def is_expired(transaction: Transaction, now_ms: int, expiration_ms: int) -> bool:
+def is_expired(transaction: Transaction, now_ms: int, expiration_ms: int, dated: Dated = as_written) -> bool:
     """Whether the transactional id was unused for `expiration_ms`. Open and prepared transactions never expire."""
     in_use = transaction.state is TransactionState.ONGOING or transaction.state.is_prepared
-    return not in_use and now_ms - transaction.updated_ms >= expiration_ms
+    return not in_use and now_ms - dated(transaction.updated_ms) >= expiration_ms
 
 
 # --- errors ------------------------------------------------------------------------------------------------------

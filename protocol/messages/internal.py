@@ -44,7 +44,7 @@ from millstream.protocol.schema import (
 )
 
 
-class RaftMessagesRequest(Request, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 3)):
+class RaftMessagesRequest(Request, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 4)):
     # Null while the sender does not know it, such as on a node of a new cluster before the first election.
     cluster_id: NullableString = None
     sender_id: Int32 = -1
@@ -53,7 +53,7 @@ class RaftMessagesRequest(Request, api=PrivateApiKey.RAFT_MESSAGES, versions=(0,
     messages: Array[Bytes] = field()
 
 
-class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 3)):
+class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(0, 4)):
     error_code: Int16 = 0
     # Empty while the node has no cluster.
     cluster_id: String = field(since=1, default="")
@@ -61,6 +61,8 @@ class RaftMessagesResponse(Response, api=PrivateApiKey.RAFT_MESSAGES, versions=(
     leader_id: Int32 = field(since=2, default=-1)
     # The id of the answering process, with which it registers as a broker.
     incarnation_id: Uuid = field(since=3)
+    # What the wall clock of the answering machine shows.
+    wall_ms: Int64 = field(since=4, default=-1)
 
 
 class JoinQuorumRequest(Request, api=PrivateApiKey.JOIN_QUORUM, versions=(0, 2)):

@@ -11,6 +11,7 @@
     scripts/soak cluster --mirrors                               copy a topic from another cluster, and take it over
     scripts/soak cluster --operator                              lose, restore and exchange files of stopped nodes
     scripts/soak cluster --availability                          require writes while one node stays sick
+    scripts/soak cluster --clocks                                set the clock of one node far off, while data expires
 
 Each seed simulates a cluster of three brokers in one process (tests/simulation/scenario.py). The production code runs
 with a simulated clock, network and disks. Faults are injected, and a checker compares the clients' histories with
@@ -33,6 +34,7 @@ from simulation.tiered_topics import TIERED_SETTINGS, start_tiered_clients
 from simulation.transactional_workload import start_transactional_clients
 from simulation.users import SECURE_SETTINGS, start_users
 from simulation.workload import start_clients
+from simulation.wrong_clocks import run_clock_seed
 
 
 def run_seed(
@@ -48,12 +50,15 @@ def run_seed(
     mirrors: bool,
     operator: bool,
     availability: bool,
+    clocks: bool,
     verbose: bool,
 ) -> int:
     if operator:
         return run_operator_seed(seed, verbose=verbose).faults
     if availability:
         return run_availability_seed(seed, verbose=verbose).faults
+    if clocks:
+        return run_clock_seed(seed, faults_max=faults_max, verbose=verbose).faults
     if users:
         run = partial(run_cluster_seed, start_clients=start_users, settings=SECURE_SETTINGS)
     elif groups:
@@ -73,5 +78,5 @@ def run_seed(
 
 if __name__ == "__main__":
     kinds = ("transactions", "users", "groups", "sharing", "queues", "tiered", "mirrors", "operator", "availability")
-    switches = dict.fromkeys((*kinds, "verbose"), False)
+    switches = dict.fromkeys((*kinds, "clocks", "verbose"), False)
     soak(run_seed, about=__doc__, amounts={"faults_max": 8, **switches})

@@ -15,7 +15,7 @@ BEGINNING_MS = 1_767_225_600_000
 
 
 class SimulatedClock:
-    """Implements `broker.clock.Clock`. `rate` is its speed compared with the time of the simulated world."""
+    """Implements `MachineClock`. `rate` is its speed compared with the time of the simulated world."""
 
     def __init__(self, world: World, *, rate: float = 1.0, started_s: float = 0.0, wall_offset_ms: int = 0) -> None:
         self._world = world
@@ -28,10 +28,17 @@ class SimulatedClock:
     def now_ms(self) -> int:
         return BEGINNING_MS + self.wall_offset_ms + int(self._world.now_s * self._rate * 1000)
 
+    def now_ns(self) -> int:
+        return self.now_ms() * 1_000_000
+
     def jump(self, jump_ms: int) -> None:
         """Set the wall clock while the processes run."""
         self.wall_offset_ms += jump_ms
         self.jumped_ms += abs(jump_ms)
+
+    def set_error(self, error_ms: int) -> None:
+        """Set the wall clock so that it is wrong by this much."""
+        self.jump(error_ms - self.wall_offset_ms)
 
     def monotonic_ms(self) -> int:
         return int(self.monotonic_s() * 1000)

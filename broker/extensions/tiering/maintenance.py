@@ -10,6 +10,7 @@ import logging
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import chain, islice
 
 from millstream.broker.extensions.tiering.object_store import (
     ObjectStore,
@@ -22,9 +23,9 @@ from millstream.broker.extensions.tiering.object_store import (
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.uploader import Uploader
-from millstream.broker.log import LeaderEpochs, PartitionLog
+from millstream.broker.log import LeaderEpochs, PartitionLog, dated_segment
 from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
-from millstream.broker.platform.clock import ExpiryClock
+from millstream.broker.platform.clock import Dated, ExpiryClock
 from millstream.protocol.errors import KafkaError
 
 logger = logging.getLogger(__name__)
@@ -91,7 +92,7 @@ class RemoteLogMaintenance:
             return partial(self._trim, remote_log, shared)
         if remote_log.segments and log.log_start_offset > remote_log.end_offset:
             return partial(requests.send, leadership, RemoteChange.MOVE_START, offset=log.log_start_offset)
-        expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms())
+        expired = expired_remote_segments(log, remote_log, self._clock.expiry_ms(), self._clock.dated)
         if expired:
             return partial(requests.send, leadership, RemoteChange.START_DELETION, segments=expired)
         if remote_log.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
@@ -147,7 +148,9 @@ class RemoteLogMaintenance:
         return self._clock.monotonic_ms() + checks * self._check_interval_ms
 
 
-def expired_remote_segments(log: PartitionLog, remote_log: RemoteLog, now_ms: int) -> Sequence[RemoteSegment]:
+def expired_remote_segments(
+    log: PartitionLog, remote_log: RemoteLog, now_ms: int, dated: Dated
+) -> Sequence[RemoteSegment]:
     """Returns the remote segments that `retention.ms` or `retention.bytes` no longer keep, oldest first."""
     config = log.config
     if not config.delete:
@@ -157,7 +160,11 @@ def expired_remote_segments(log: PartitionLog, remote_log: RemoteLog, now_ms: in
         excess_bytes = _size_bytes(log, remote_log) - config.retention_bytes
     count = 0
     for segment in remote_log.segments:
-        is_too_old = 0 <= config.retention_ms < now_ms - segment.age_timestamp
+        later = chain(
+            (each.age_timestamp for each in islice(remote_log.segments, count + 1, None)),
+            (each.age_timestamp for each in log.segments if each.base_offset >= remote_log.end_offset),
+        )
+        is_too_old = 0 <= config.retention_ms < now_ms - dated_segment(segment.age_timestamp, later, dated)
         if not is_too_old and not excess_bytes >= segment.size_bytes > 0:
             break
         excess_bytes -= segment.size_bytes

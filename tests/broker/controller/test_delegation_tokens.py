@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from support.clocks import ManualMachine
 from support.processes.metadata_node import MetadataNode
 
 from millstream.broker.config import BrokerConfig
@@ -12,6 +13,7 @@ from millstream.broker.controller import DelegationTokenManager
 from millstream.broker.controller.delegation_tokens import RENEWERS_LENGTH_MAX
 from millstream.broker.metadata import METADATA_VERSION, NEWEST_LEVEL, FeatureLevelRecord
 from millstream.broker.metadata.records import DelegationTokenRecord
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.security import DelegationToken, token_hmac
 from millstream.protocol.errors import ErrorCode, KafkaError
 
@@ -33,14 +35,11 @@ class World:
         self.node = MetadataNode()
         self.node.propose(FeatureLevelRecord(METADATA_VERSION, NEWEST_LEVEL))
         config = BrokerConfig.from_properties(settings)
+        self.machine = ManualMachine(0, lambda: self.time_ms)
+        self.clock = ExpiryClock(self.machine, self.machine.monotonic_ms)
         self.tokens = DelegationTokenManager(
-            proposals=self.node.controller.proposals, config=lambda: config, clock=self
+            proposals=self.node.controller.proposals, config=lambda: config, clock=self.clock
         )
-
-    def now_ms(self) -> int:
-        return self.time_ms
-
-    monotonic_ms = now_ms
 
     def create(self, *renewers: str, requester: str = ALICE, max_lifetime_ms: int = -1) -> DelegationToken:
         created = self.tokens.create(
@@ -82,6 +81,14 @@ def test_expired_token_cannot_be_renewed_and_is_removed(world: World) -> None:
     assert refused.value.code is ErrorCode.DELEGATION_TOKEN_EXPIRED
     world.node.run(world.tokens.remove_expired())
     assert not world.node.image.delegation_tokens
+
+
+def test_token_stays_valid_when_the_clock_of_the_controller_is_ahead(world: World) -> None:
+    world.clock.compare_with([0, 0])
+    token = world.create()
+    world.machine.origin += 10 * HOUR_MS
+    world.node.run(world.tokens.remove_expired())
+    assert world.renew(token) == token.expires_ms
 
 
 def test_token_is_removed_at_once_when_its_period_is_negative(world: World) -> None:

@@ -37,15 +37,16 @@ def test_retention_starts_when_the_last_member_leaves(make_world: Any) -> None:
 
 
 def test_offsets_expire_by_their_real_age_after_the_clock_was_corrected(make_world: Any) -> None:
-    """A machine without a battery clock starts in the past. For a day, nothing expires by the corrected time."""
+    """A machine without a battery clock starts in the past."""
     world = make_world(**SETTINGS)
-    world.clock.jumped_ms = 100 * MINUTE_MS
+    world.clock.jump(-100 * MINUTE_MS)
     world.commit(5)
-    world.advance(2 * MINUTE_MS)
+    world.advance(MINUTE_MS // 2)
     world.commit(6, partitions=[1])
+    world.clock.jump(100 * MINUTE_MS)
+    world.advance(2000)
     assert world.committed() == {("orders", 0): 5, ("orders", 1): 6}
-    world.clock.jumped_ms = 0
-    world.advance(1000)
+    world.advance(MINUTE_MS // 2)
     assert world.committed() == {("orders", 1): 6}
 
 

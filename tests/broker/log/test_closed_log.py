@@ -9,7 +9,7 @@ from support.log import batch, records_of
 from support.log.batches import NOW_MS, keyed_batch
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
-from millstream.broker.log import FullTruncation, LogConfig, PartitionLog, Truncation
+from millstream.broker.log import FullTruncation, LogConfig, PartitionLog, Truncation, apply_retention
 from millstream.broker.log.disk import Disk
 from millstream.broker.log.partition_directory import DelayedDeletions
 from millstream.wal import StorageError
@@ -73,7 +73,7 @@ def test_checkpoint_of_a_deleted_log_keeps_the_segments_of_a_new_log() -> None:
     on_disk = LogOnDisk(LogConfig(segment_bytes=200, retention_bytes=0))
     for _ in range(4):
         on_disk.append(batch(b"old" * 30))
-    assert on_disk.logs.apply_retention(on_disk.log, NOW_MS, 3)
+    assert apply_retention(on_disk.log, NOW_MS, 3)
     checkpoint = on_disk.logs.begin_checkpoint(0)
     new = create_again(on_disk)
     before = files(on_disk)

@@ -13,7 +13,7 @@ from support.log import batch, run_late_opening_seed
 from support.log.batches import NOW_MS, records_of
 from support.log.logs import DIRECTORY, TOPIC, TOPIC_ID, LogOnDisk
 
-from millstream.broker.log import LogConfig, LogManager, PartitionLog, journal_entries
+from millstream.broker.log import LogConfig, LogManager, PartitionLog, apply_retention, journal_entries
 from millstream.broker.log.opening import FREE_BYTES_MIN
 from millstream.wal import CorruptionError, Entry
 
@@ -284,7 +284,7 @@ def test_sizes_of_the_last_shutdown_are_ignored_after_a_late_opening() -> None:
     log = logs.find(TOPIC_ID, 0)
     assert log is not None
     log.update_config(LogConfig(segment_bytes=500, retention_ms=1))
-    assert logs.apply_retention(log, NOW_MS + 1000, log.log_end_offset) > 0
+    assert apply_retention(log, NOW_MS + 1000, log.log_end_offset) > 0
     logs.checkpoint(0)
 
     on_disk.disk = on_disk.disk.power_loss()

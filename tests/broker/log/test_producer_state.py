@@ -42,6 +42,11 @@ def refused(on_disk: LogOnDisk, data: bytes, **arguments: AppendOrigin) -> Error
     return error.value.code
 
 
+def expire(on_disk, now_ms, expiration_ms):
+    """Expire producers by a clock that has never jumped."""
+    return finish(on_disk.log.expire_producers(now_ms, expiration_ms, uptime_ms=now_ms - NOW_MS))
+
+
 def test_duplicate_of_the_last_five_batches_returns_the_old_offsets() -> None:
     on_disk = LogOnDisk()
     for sequence in range(0, 12, 2):
@@ -127,7 +132,7 @@ def test_expired_producer_needs_no_retry_unless_an_earlier_batch_was_refused() -
     for producer_id in (6, 7):
         on_disk.append(produced(0, producer_id=producer_id))
     for now_ms in (NOW_MS, NOW_MS + 1000):
-        finish(on_disk.log.expire_producers(now_ms, 1000))
+        expire(on_disk, now_ms, 1000)
     assert not list(on_disk.log.producers())
 
     assert on_disk.append(produced(1, producer_id=6)).base_offset == 2
@@ -247,18 +252,26 @@ def test_idle_producers_expire_unless_they_have_an_open_transaction() -> None:
     on_disk = LogOnDisk()
     on_disk.append(produced(0))
     on_disk.append(batch(b"t", producer_id=8, producer_epoch=0, base_sequence=0, transactional=True))
-    assert finish(on_disk.log.expire_producers(NOW_MS, 1000)) == 0
-    assert finish(on_disk.log.expire_producers(NOW_MS + 999, 1000)) == 0
-    assert finish(on_disk.log.expire_producers(NOW_MS + 1000, 1000)) == 1
+    assert expire(on_disk, NOW_MS, 1000) == 0
+    assert expire(on_disk, NOW_MS + 999, 1000) == 0
+    assert expire(on_disk, NOW_MS + 1000, 1000) == 1
     assert [producer.producer_id for producer in on_disk.log.producers()] == [8]
+
+
+def test_silence_of_a_producer_is_counted_in_uptime() -> None:
+    on_disk = LogOnDisk()
+    on_disk.append(produced(0))
+    assert finish(on_disk.log.expire_producers(NOW_MS, 1000, uptime_ms=0)) == 0
+    assert finish(on_disk.log.expire_producers(NOW_MS + 1_000_000, 1000, uptime_ms=999)) == 0
+    assert finish(on_disk.log.expire_producers(NOW_MS + 1000, 1000, uptime_ms=1000)) == 1
 
 
 def test_producer_that_still_writes_stays_when_the_clock_is_set_forward() -> None:
     on_disk = LogOnDisk()
     on_disk.append(produced(0))
-    assert finish(on_disk.log.expire_producers(NOW_MS, 1000)) == 0
+    assert expire(on_disk, NOW_MS, 1000) == 0
     on_disk.append(produced(1))
-    assert finish(on_disk.log.expire_producers(NOW_MS + 1_000_000, 1000)) == 0
+    assert expire(on_disk, NOW_MS + 1_000_000, 1000) == 0
     assert on_disk.append(produced(1)).is_duplicate
 
 
@@ -271,9 +284,9 @@ def test_producer_of_old_records_expires_when_it_has_stopped_writing(restart: bo
         on_disk.restart()
         on_disk.append(produced(1))
     later = NOW_MS + 1_000_000
-    assert finish(on_disk.log.expire_producers(later, 1000)) == 0
+    assert expire(on_disk, later, 1000) == 0
     assert on_disk.append(produced(0)).is_duplicate
-    assert finish(on_disk.log.expire_producers(later + 1000, 1000)) == 1
+    assert expire(on_disk, later + 1000, 1000) == 1
 
 
 @pytest.mark.parametrize("is_truncated", [False, True])
@@ -288,9 +301,9 @@ def test_producer_of_old_records_can_repeat_its_batch_after_a_restart_or_truncat
     day_ms = 86_400_000
     later = NOW_MS + 30 * day_ms
     for now_ms in (later, later + RESTORED_KEPT_MS - 1):
-        finish(on_disk.log.expire_producers(now_ms, day_ms))
+        expire(on_disk, now_ms, day_ms)
         assert on_disk.append(produced(0)).is_duplicate
-    assert finish(on_disk.log.expire_producers(later + RESTORED_KEPT_MS, day_ms)) == 1
+    assert expire(on_disk, later + RESTORED_KEPT_MS, day_ms) == 1
 
 
 def test_producers_returns_the_fields_of_describe_producers() -> None:

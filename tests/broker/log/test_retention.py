@@ -52,6 +52,18 @@ def test_expired_segments_above_the_high_watermark_are_kept() -> None:
     assert apply_retention(on_disk.log, NOW_MS + 10**6, end_of_first) == 1
 
 
+def test_segment_of_1970_expires_with_the_next_one_when_the_device_starts_in_1970_again() -> None:
+    on_disk = LogOnDisk(LogConfig(retention_ms=1000))
+    for timestamp in (60_000, NOW_MS):
+        on_disk.append(batch(b"reading", timestamp=timestamp))
+
+    def dated(timestamp):
+        return NOW_MS + 900 if timestamp == 60_000 else timestamp
+
+    assert apply_retention(on_disk.log, NOW_MS + 1000, 2, dated=dated) == 0
+    assert apply_retention(on_disk.log, NOW_MS + 1001, 2, dated=dated) == 2
+
+
 def test_retention_keeps_at_least_retention_bytes() -> None:
     on_disk = filled(LogConfig(segment_bytes=400, retention_bytes=1000), count=20)
     apply_retention(on_disk.log, NOW_MS, 20)

@@ -276,14 +276,33 @@ def test_released_job_is_delivered_again_at_once(jobs: Jobs) -> None:
     assert jobs.take() == [0]
 
 
-def test_no_job_is_early_when_the_clock_is_set_back(jobs: Jobs) -> None:
+@pytest.mark.parametrize("jump_ms", [-HOUR_MS, -1000 * HOUR_MS, 1000 * HOUR_MS])
+def test_job_waits_for_its_delay_when_the_clock_is_set_back_or_far_ahead(jobs: Jobs, jump_ms) -> None:
     jobs.write(("deliver-after", 1000))
     assert jobs.take() == []
-    jobs.clock._start_ms -= HOUR_MS
-
-    jobs.loop.advance(HOUR_MS)
+    jobs.clock.jump(jump_ms)
+    jobs.write(("deliver-after", 1000))
     assert jobs.take() == []
+
+    jobs.loop.advance(999)
+    assert jobs.take() == []
+    jobs.loop.advance(1)
+    assert jobs.take() == [0, 1]
+
+
+def test_no_job_is_early_when_a_clock_that_was_behind_is_corrected(jobs: Jobs) -> None:
+    jobs.write(("deliver-at", 1000))
+    for jump_ms in (-HOUR_MS, HOUR_MS):
+        jobs.clock.jump(jump_ms)
+        assert jobs.take() == []
     jobs.loop.advance(1000)
+    assert jobs.take() == [0]
+
+
+def test_job_is_not_too_old_when_the_clock_was_set_forward_by_mistake(jobs: Jobs) -> None:
+    jobs.group_settings["share.record.max.age.ms"] = "60000"
+    jobs.write(None)
+    jobs.clock.jump(1000 * HOUR_MS)
     assert jobs.take() == [0]
 
 
@@ -292,7 +311,7 @@ def test_leader_notices_that_the_clock_was_set_forward(jobs: Jobs) -> None:
     assert jobs.take() == []
     woken: list[object] = []
     jobs.shared.subscribe(woken.append)
-    jobs.clock._start_ms += HOUR_MS
+    jobs.clock.jump(HOUR_MS)
 
     jobs.loop.advance(CLOCK_CHECK_MS)
 

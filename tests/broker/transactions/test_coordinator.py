@@ -90,6 +90,17 @@ def test_timeout_continues_after_a_failover(world: TransactionWorld) -> None:
     assert world.state() == "COMPLETE_ABORT"
 
 
+def test_transaction_times_out_and_its_id_stays_when_the_next_clock_is_behind(world: TransactionWorld) -> None:
+    world.begin()
+    world.clock.jump(-30 * DAY_MS)
+    world.fail_over(leader_epoch=1)
+    world.advance(TIMEOUT_MS + 1)
+    assert world.state() == "COMPLETE_ABORT"
+    world.clock.jump(30 * DAY_MS)
+    world.advance(DAY_MS)
+    assert world.state() == "COMPLETE_ABORT"
+
+
 def test_timeout_is_repeated_when_its_record_cannot_be_written(world: TransactionWorld) -> None:
     world.begin()
     world.partition.refuse_with = ErrorCode.NOT_ENOUGH_REPLICAS
@@ -253,11 +264,10 @@ def test_producer_can_go_on_when_the_clock_was_set_forward_by_mistake(world: Tra
     """Otherwise, it would get INVALID_PRODUCER_ID_MAPPING, which is final."""
     producer = world.begin()
     world.end(producer)
-    world.clock.jumped_ms = 30 * DAY_MS
-    world.advance(30 * DAY_MS)
+    world.clock.jump(30 * DAY_MS)
+    world.advance(DAY_MS // 2)
     assert world.add(producer, [0]).response is None
     world.end(producer)
-    world.clock.jumped_ms = 0
     world.advance(8 * DAY_MS)
     assert error_of(world.add(producer, [0])) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
 

@@ -13,6 +13,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Executor
 from typing import Any, TypeVar, TypeVarTuple
 
+from millstream.broker.platform.clock import ExpiryClock
+from support.clocks import ManualMachine
+
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
@@ -105,18 +108,12 @@ class VirtualTimeLoop(asyncio.SelectorEventLoop):
         return math.ceil(min(handle.when() for handle in self._scheduled) * 1000 - 1e-6)
 
 
-class LoopClock:
+class LoopClock(ExpiryClock):
+    """The clock of a node whose time passes with the loop."""
+
     def __init__(self, loop: VirtualTimeLoop, start_ms: int) -> None:
-        self._loop = loop
-        self._start_ms = start_ms
-        # How far the wall clock has jumped ahead, while that is not trusted.
-        self.jumped_ms = 0
+        self._machine = ManualMachine(start_ms, lambda: loop.now_ms)
+        super().__init__(self._machine, self._machine.monotonic_ms)
 
-    def now_ms(self) -> int:
-        return self._start_ms + self._loop.now_ms
-
-    def expiry_ms(self) -> int:
-        return self.now_ms() - self.jumped_ms
-
-    def monotonic_ms(self) -> int:
-        return self._loop.now_ms
+    def jump(self, jump_ms: int) -> None:
+        self._machine.origin += jump_ms

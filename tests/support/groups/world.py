@@ -160,7 +160,7 @@ class GroupWorld:
         """The state that a new coordinator would load from the log."""
         config = self._config_of()
         shard = GroupShard(
-            config, GroupConfigs(config, self._configs_of), lambda: self.topics, self.clock.now_ms, lambda _: None
+            config, GroupConfigs(config, self._configs_of), lambda: self.topics, self.clock, lambda _: None
         )
         for record in self.partition.log.records():
             assert record.key is not None

@@ -1,0 +1,86 @@
+"""The clocks of the other nodes, with which `ExpiryClock` compares that of this one.
+
+Each node reads all other clocks itself, over the connections of the metadata log. So the comparison needs no active
+controller, and includes nodes without the broker role. The first reading arrives when a connection is made, before the
+node can win an election or lead a partition.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import NamedTuple
+
+from millstream.broker.platform.clock import Agreement, ExpiryClock
+from millstream.wal import Filesystem
+
+READ_CLOCKS_S = 2.0
+# An answer that took longer says too little about the other clock.
+ROUND_TRIP_MS_MAX = 20_000
+# A reading counts for this long. So the majority stays the same while a node restarts.
+READING_KEPT_MS = 300_000
+
+
+class _Reading(NamedTuple):
+    # None if the node's release does not report its clock.
+    origin: int | None
+    uptime_ms: int
+
+
+class ClockComparison:
+    """Keeps the latest reading of each other node's clock.
+
+    `machines` returns the `broker.machine` of each broker, and `machine` is that of this node."""
+
+    def __init__(
+        self,
+        clock: ExpiryClock,
+        *,
+        machines: Callable[[], Mapping[int, str | None]],
+        machine: str | None,
+        is_only_voter: Callable[[], bool],
+    ) -> None:
+        self._clock = clock
+        self._machines = machines
+        self._machine = machine
+        self._is_only_voter = is_only_voter
+        self._readings: dict[int, _Reading] = {}
+
+    def add(self, node_id: int, wall_ms: int, round_trip_ms: int) -> None:
+        """Store what a node has just answered. `wall_ms` is negative if it does not report its clock."""
+        if round_trip_ms <= ROUND_TRIP_MS_MAX:
+            uptime_ms = self._clock.uptime_ms()
+            origin = None if wall_ms < 0 else wall_ms + round_trip_ms // 2 - uptime_ms
+            self._readings[node_id] = _Reading(origin, uptime_ms)
+            self.update()
+
+    def update(self) -> None:
+        """Forget old readings, and pass the others to the clock. The nodes of one machine count as one."""
+        oldest_ms, machines = self._clock.uptime_ms() - READING_KEPT_MS, self._machines()
+        self._readings = {node_id: each for node_id, each in self._readings.items() if each.uptime_ms >= oldest_ms}
+        by_machine: dict[str | int, int] = {}
+        for node_id, reading in sorted(self._readings.items(), key=lambda item: item[1].uptime_ms):
+            machine = machines.get(node_id) or node_id
+            if reading.origin is not None and machine != self._machine:
+                by_machine[machine] = reading.origin
+        self._clock.compare_with(sorted(by_machine.values()) if self._readings or self._is_only_voter() else None)
+
+    def of_controllers(self) -> dict[int, Agreement]:
+        """How the clocks of the other nodes without the broker role relate to the majority."""
+        return {
+            node_id: self._clock.agreement(reading.origin)
+            for node_id, reading in self._readings.items()
+            if reading.origin is not None and node_id not in self._machines()
+        }
+
+
+def last_write_ms(filesystem: Filesystem, data_directory: str) -> int:
+    """When the journal or the metadata log was last written, by the clock of that time. 0 if that is unknown."""
+    times = [0]
+    for directory in (f"{data_directory}/journal", f"{data_directory}/metadata"):
+        # A new node has neither. The checks of the start report a directory that cannot be read.
+        with suppress(OSError):
+            for name in filesystem.list(directory):
+                with suppress(OSError):
+                    times.append(filesystem.modified_ms(f"{directory}/{name}"))
+    return max(times)
