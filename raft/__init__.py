@@ -19,9 +19,12 @@ The driver (`broker.metadata_log`) supplies time, disk and network. It runs this
 The driver may call `ready()` again while earlier Readies are still being persisted. It must then finish each step of
 one Ready before the same step of the next. If step 2 fails, the node must stop and restart from its storage.
 
+While step 2 takes too long, the driver may call `ready_without_storage()` instead of `ready()`, and do steps 1, 4 and 5
+with it. The node then still learns what the others commit.
+
 Log compaction:
 1. Take a snapshot of the state machine at an applied index. Include `node.configuration_at(index)`. If that is None,
-   skip this snapshot, because a newer one is being received.
+   skip this snapshot.
 2. Store the snapshot, unless a newer one was received meanwhile.
 3. Remove old entries from the log. Keep some for followers that lag.
 4. Call `node.compacted()`.

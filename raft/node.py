@@ -35,6 +35,7 @@ from millstream.raft.messages import (
 )
 from millstream.raft.progress import ProgressState
 from millstream.raft.ready import HardState, Ready, Refusal, Refused, Role, SoftState
+from millstream.raft.stalled_storage import HeldMessages
 from millstream.raft.state import RaftState
 from millstream.raft.storage import Storage
 
@@ -78,6 +79,7 @@ class RaftNode:
         self._last_hard_state = HardState(self._state.term, self._state.voted_for, self._state.log.committed)
         self._last_soft_state: SoftState | None = None
         self._applied = self._state.log.applying
+        self._held = HeldMessages(self._state.log.committed)
 
     @property
     def leader(self) -> int:
@@ -87,6 +89,12 @@ class RaftNode:
     @property
     def is_leader(self) -> bool:
         return self._state.role is Role.LEADER
+
+    @property
+    def indexes(self) -> tuple[int, int, int]:
+        """The last entry of the log, the last one that is durable on this node, and the last committed one."""
+        log = self._state.log
+        return log.last_index, log.stable_index, log.committed
 
     # --- input ---
 
@@ -223,11 +231,8 @@ class RaftNode:
         Several Readies may be pending. Process them in order and pass each to `advance`.
         """
         state = self._state
-        if state.role is Role.LEADER:
-            if state.reads_unsent and reads.begin_round(state):
-                replication.broadcast_heartbeat(state)
-            if state.append_due:
-                replication.flush_appends(state)
+        self._send_due()
+        state.messages[:0] = self._held.release()
         log, last = state.log, self._last_hard_state
         changed_vote = state.term != last.term or state.voted_for != last.voted_for
         soft = self._changed_soft_state()
@@ -255,16 +260,46 @@ class RaftNode:
         self._pending_readies.append(ready)
         return ready
 
+    def ready_without_storage(self) -> Ready:
+        """Return the work that need not wait for stalled storage. Do not pass it to `advance`.
+
+        It includes the results of all pending Readies, which lose them. Its committed entries are durable on a
+        majority, but perhaps not on this node. What must be persisted collects for the next call of `ready`.
+        """
+        state = self._state
+        self._send_due()
+        newest = Ready(0, soft_state=self._changed_soft_state())
+        self._fill_results(newest)
+        ready = Ready(0, early_messages=state.early_messages + self._held.hold(state, state.messages))
+        state.early_messages, state.messages = [], []
+        for each in (*self._pending_readies, newest):
+            ready.take_results(each)
+        if ready.committed_entries:
+            self._applied = ready.committed_entries[-1].index
+        return ready
+
+    def _send_due(self) -> None:
+        state = self._state
+        if state.role is Role.LEADER:
+            if state.reads_unsent and reads.begin_round(state):
+                replication.broadcast_heartbeat(state)
+            if state.append_due:
+                replication.flush_appends(state)
+
     def _fill(self, ready: Ready) -> None:
-        state, log = self._state, self._state.log
-        ready.entries, ready.snapshot = log.take_unpersisted()
+        state = self._state
+        ready.entries, ready.snapshot = state.log.take_unpersisted()
         if state.incoming_chunks:
             ready.snapshot_chunks, state.incoming_chunks = state.incoming_chunks, []
+        ready.early_messages, state.early_messages = state.early_messages, []
+        ready.messages, state.messages = state.messages, []
+        self._fill_results(ready)
+
+    def _fill_results(self, ready: Ready) -> None:
+        state, log = self._state, self._state.log
         if log.has_committed():
             ready.committed_entries = log.take_committed(state.config.committed_bytes_per_ready)
             state.proposals.committed(ready.committed_entries)
-        ready.early_messages, state.early_messages = state.early_messages, []
-        ready.messages, state.messages = state.messages, []
         if state.proposals.settled:
             ready.settled = state.proposals.take_settled()
         if state.read_states:
@@ -293,6 +328,7 @@ class RaftNode:
         state.log.persisted(ready.snapshot)
         if ready.hard_state is not None:
             state.durable_term = ready.hard_state.term
+            self._held.settled_index = ready.hard_state.committed
         if ready.snapshot is not None:
             self._applied = max(self._applied, ready.snapshot.index)
         if ready.committed_entries:
@@ -308,8 +344,12 @@ class RaftNode:
     def configuration_at(self, index: int) -> Configuration | None:
         """Return the configuration that a snapshot at the applied `index` must contain.
 
-        Returns None if a newer snapshot is being received. The driver must then not take one.
+        Returns None if a newer snapshot is being received, or if that entry is not durable on this node yet. The driver
+        must then not take one.
         """
+        log = self._state.log
+        if log.pending_snapshot is None and index > log.stable_index:
+            return None
         return self._state.configurations.at(index)
 
     def compacted(self) -> None:

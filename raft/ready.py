@@ -95,6 +95,14 @@ class Ready:
     read_states: list[ReadState] = field(default_factory=list)
     soft_state: SoftState | None = None
 
+    def take_results(self, later: Ready) -> None:
+        """Move everything that the driver applies or reports from a later Ready to this one."""
+        self.committed_entries += later.committed_entries
+        self.settled += later.settled
+        self.read_states += later.read_states
+        self.soft_state = later.soft_state or self.soft_state
+        later.committed_entries, later.settled, later.read_states, later.soft_state = [], [], [], None
+
 
 class Refusal(Enum):
     NOT_LEADER = "not leader"

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from millstream.raft import NO_NODE, Configuration, Entry, Outcome, Ready, Settled
-from millstream.raft.messages import AppendResponse, VoteRequest, VoteResponse
+from millstream.raft.messages import AppendResponse, HeartbeatResponse, ReadIndexRequest, VoteRequest, VoteResponse
 from millstream.raft.quorum import majority
 from support.raft.disk import Disk
 
@@ -78,6 +78,19 @@ class Observer:
                 "DurableBeforeSent",
                 f"node {node_id} sends a message of term {message.term}, but its disk has term {durable_term}",  # type: ignore[attr-defined]
             )
+
+    def sends_without_storage(self, node: Any, node_id: int, message: object) -> None:
+        """As `sends`. A follower may answer in a term that is not durable, but acknowledge only what is final."""
+        if isinstance(message, AppendResponse) and not message.rejected and message.index > 0:
+            self._acknowledges(node, node_id, message)
+            final = max(
+                self.disks[node_id].current.hard_state().committed, self.disks[node_id].durable.snapshot().index
+            )
+            require(
+                message.index <= final, "DurableBeforeSent", f"node {node_id} acknowledges {message.index} > {final}"
+            )
+        elif not isinstance(message, AppendResponse | HeartbeatResponse | ReadIndexRequest):
+            self.sends(node, node_id, message)
 
     def _acknowledges(self, node: Any, node_id: int, message: AppendResponse) -> None:
         """The entry on disk must be the entry in the node's log, not one that it replaces."""

@@ -24,6 +24,7 @@ class Faults:
     disk_ms: tuple[float, float] = (0.1, 1.0)
     tick_skew: float = 0.0
     pending_readies_max: int = 1
+    bypasses_disk: bool = False  # nodes work without storage while `pending_readies_max` is reached
     snapshot_every: int = 0
     snapshot_keep: int = 5
     encode: bool = False
@@ -67,6 +68,7 @@ class SimulatedNode:
     machine: StateMachine = field(default_factory=StateMachine)
     incarnation: int = 0
     paused: bool = False
+    stalled_until_ms: float = 0.0
     inbox: list[Callable[[], None]] = field(default_factory=list)
     tick_ms: float = TICK_MS
     committed: int = 0

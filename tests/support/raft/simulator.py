@@ -182,6 +182,8 @@ class Simulator:
         self._observe(node)
         for _ in range(READIES_PER_PUMP_MAX):
             if len(node.pending_readies) >= self.faults.pending_readies_max:
+                if self.faults.bypasses_disk:
+                    self._bypass_disk(node)
                 return
             ready = node.raft.ready()
             self._observe(node)
@@ -194,10 +196,18 @@ class Simulator:
                 self._persist_next(node)
         raise InvariantBroken(f"Termination: node {node.id} always has more work at {self.now:.1f} ms")
 
+    def _bypass_disk(self, node: SimulatedNode) -> None:
+        ready = node.raft.ready_without_storage()
+        for message in ready.early_messages:
+            self.observer.sends_without_storage(node.raft, node.id, message)
+        self._transmit(ready.early_messages)
+        self._apply(node, ready)
+
     def _persist_next(self, node: SimulatedNode) -> None:
         ready, operations = node.pending_readies[0]
         delay_ms = self.random.uniform(*self.faults.disk_ms) if ready.must_sync else 0.0
         if delay_ms:
+            delay_ms += max(node.stalled_until_ms - self.now, 0)
             self._when_running(node, delay_ms, lambda: self._persisted(node))
         else:
             self._carry_out(node, ready, operations)
@@ -274,9 +284,13 @@ class Simulator:
     # --- network -----------------------------------------------------------------------------------------
 
     def _send(self, node: SimulatedNode, messages: list[Message]) -> None:
-        faults, random = self.faults, self.random
         for message in messages:
             self.observer.sends(node.raft, node.id, message)
+        self._transmit(messages)
+
+    def _transmit(self, messages: list[Message]) -> None:
+        faults, random = self.faults, self.random
+        for message in messages:
             if random.random() < faults.drop:
                 continue
             copies = 2 if random.random() < faults.duplicate else 1
