@@ -4,6 +4,7 @@ from millstream.broker.cluster.clocks import READ_CLOCKS_S, ClockComparison, las
 from millstream.broker.cluster.controller_channel import ControllerChannel, Forwarder
 from millstream.broker.cluster.controller_senders import ControllerSenders
 from millstream.broker.cluster.departures import Departures
+from millstream.broker.cluster.disk_watch import CHECK_MS, SLOW_MS, DiskReport, DiskWatch
 from millstream.broker.cluster.first_users import (
     read_first_cluster_id,
     read_first_users,
@@ -16,16 +17,26 @@ from millstream.broker.cluster.identity import ClusterIdentity
 from millstream.broker.cluster.joining import MissingVote, QuorumJoiner, find_cluster
 from millstream.broker.cluster.lifecycle import BrokerLifecycle
 from millstream.broker.cluster.quorum_config import member_addresses, quorum_settings, stands_alone
-from millstream.broker.cluster.tagged_fields import read_directory_state, read_replica_reports, read_unreachable_leaders
+from millstream.broker.cluster.tagged_fields import (
+    read_directory_state,
+    read_disk_report,
+    read_replica_reports,
+    read_unreachable_leaders,
+    write_probe_request,
+)
 
 __all__ = [
+    "CHECK_MS",
     "READ_CLOCKS_S",
+    "SLOW_MS",
     "BrokerLifecycle",
     "ClockComparison",
     "ClusterIdentity",
     "ControllerChannel",
     "ControllerSenders",
     "Departures",
+    "DiskReport",
+    "DiskWatch",
     "Forwarder",
     "Handover",
     "MissingVote",
@@ -35,6 +46,7 @@ __all__ = [
     "member_addresses",
     "quorum_settings",
     "read_directory_state",
+    "read_disk_report",
     "read_first_cluster_id",
     "read_first_users",
     "read_replica_reports",
@@ -43,4 +55,5 @@ __all__ = [
     "was_used",
     "write_first_cluster_id",
     "write_first_users",
+    "write_probe_request",
 ]

@@ -17,9 +17,12 @@ from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
 from millstream.broker.cluster.controller_channel import ControllerChannel
+from millstream.broker.cluster.disk_watch import DiskWatch
 from millstream.broker.cluster.tagged_fields import (
     UNKNOWN_OFFSET,
+    read_probe_request,
     write_directory_state,
+    write_disk_report,
     write_replica_reports,
     write_unreachable_leaders,
 )
@@ -102,6 +105,7 @@ class BrokerLifecycle:
         on_isolated: Callable[[bool], None],
         barrier: Callable[[], Awaitable[None]],
         lost: Callable[[], Collection[int]] = frozenset,
+        disk: DiskWatch | None = None,
     ) -> None:
         self._node_id = node_id
         self._channel = channel
@@ -113,6 +117,7 @@ class BrokerLifecycle:
         self._on_isolated = on_isolated
         self._barrier = barrier
         self._lost = lost
+        self._disk = disk
         self._is_isolated = False
         self._wait_log = WaitLog(logger, "a controller that answers this broker")
         self._sent_s = self._answered_s = 0.0
@@ -153,6 +158,10 @@ class BrokerLifecycle:
         # would take this broker for isolated.
         self._answered_s = max(self._answered_s, self._sent_s)
         self._check_controller_timeout()
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._wants_shut_down
 
     async def shut_down(self) -> None:
         """Controlled shutdown. Return when other brokers lead this broker's partitions, or after SHUTDOWN_TIMEOUT_S."""
@@ -299,6 +308,8 @@ class BrokerLifecycle:
             if answer.error_code in _MUST_REGISTER_AGAIN:
                 await self._register()
                 continue
+            if self._disk is not None:
+                self._disk.controller_answered(read_probe_request(answer))
             if not answer.error_code:
                 await self._controller_answered(sent_s, is_fenced=answer.is_fenced)
             if answer.should_shut_down:
@@ -382,6 +393,8 @@ class BrokerLifecycle:
         own = image.brokers.get(self._node_id)
         if own is not None and own.machine is None:
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, config.broker_machine)
+        if self._disk is not None:
+            write_disk_report(request, self._disk.report)
         return await self._channel.send(
             request,
             BrokerHeartbeatResponse,

@@ -10,6 +10,8 @@ know. Integers are signed and big-endian.
     BrokerHeartbeat    10001: the number of replicas to report (32 bits), and the first of them: topic id (16 bytes),
                               partition (32), state (8), leader epoch (32), epoch and end offset of the log (32, 64)
     BrokerHeartbeat    10002: as for BrokerRegistration, while the metadata do not have it
+    BrokerHeartbeat    10003: the `DiskReport`: worst_ms (64 bits), is_measured (8), delay_ms (64), hangs (8)
+    its response       10003: asks the broker to probe its disk. The metadata offset of the controller, 64 bits
 
 The first field reveals a directory that was restored from an old copy: its metadata log ends before a registration that
 the broker has made.
@@ -20,8 +22,13 @@ from __future__ import annotations
 import struct
 from collections.abc import Collection
 
+from millstream.broker.cluster.disk_watch import DiskReport
 from millstream.broker.metadata import ReplicaReport, ReplicaReports, ReplicaState
-from millstream.protocol.messages.controller import BrokerHeartbeatRequest, BrokerRegistrationRequest
+from millstream.protocol.messages.controller import (
+    BrokerHeartbeatRequest,
+    BrokerHeartbeatResponse,
+    BrokerRegistrationRequest,
+)
 
 METADATA_OFFSET_TAG = 10_000
 INCOMPLETE_PARTITIONS_TAG = 10_001
@@ -33,6 +40,7 @@ LEADERS_MAX = 1000
 REPLICA_REPORTS_TAG = 10_001
 # A heartbeat reports no more replicas than this, and the controller reads no more. The next heartbeats have the others.
 REPLICA_REPORTS_MAX = 5000
+DISK_TAG = 10_003
 
 UNKNOWN_OFFSET = -1
 
@@ -40,6 +48,7 @@ _OFFSET = struct.Struct(">q")
 _PARTITION = struct.Struct(">16si")
 _COUNT = struct.Struct(">i")
 _REPORT = struct.Struct(">16siBiiq")
+_DISK = struct.Struct(">q?q?")
 _STATES = frozenset(ReplicaState)
 
 
@@ -111,5 +120,25 @@ def read_replica_reports(request: BrokerHeartbeatRequest) -> tuple[ReplicaReport
     return reports, _COUNT.unpack_from(field)[0] > count
 
 
-def _add(request: BrokerHeartbeatRequest, tag: int, value: bytes) -> None:
-    request.unknown_tagged_fields = [*(request.unknown_tagged_fields or ()), (tag, value)]
+def write_disk_report(request: BrokerHeartbeatRequest, report: DiskReport) -> None:
+    _add(request, DISK_TAG, _DISK.pack(report.worst_ms, report.is_measured, report.delay_ms, report.hangs))
+
+
+def read_disk_report(request: BrokerHeartbeatRequest) -> DiskReport | None:
+    """None if the broker's release does not report its disk."""
+    field = dict(request.unknown_tagged_fields or ()).get(DISK_TAG, b"")
+    return DiskReport(*_DISK.unpack_from(field)) if len(field) >= _DISK.size else None
+
+
+def write_probe_request(response: BrokerHeartbeatResponse, metadata_offset: int) -> None:
+    _add(response, DISK_TAG, _OFFSET.pack(metadata_offset))
+
+
+def read_probe_request(response: BrokerHeartbeatResponse) -> int | None:
+    """The controller's metadata offset, or None if it does not ask for probes."""
+    field = dict(response.unknown_tagged_fields or ()).get(DISK_TAG, b"")
+    return _OFFSET.unpack_from(field)[0] if len(field) >= _OFFSET.size else None
+
+
+def _add(message: BrokerHeartbeatRequest | BrokerHeartbeatResponse, tag: int, value: bytes) -> None:
+    message.unknown_tagged_fields = sorted([*(message.unknown_tagged_fields or ()), (tag, value)])

@@ -55,10 +55,12 @@ class BrokerFailures:
         incarnation_id: bytes,
         probe: Probe,
         on_fence: Callable[[int], None],
+        avoided: Callable[[], set[int]],
     ) -> None:
         """`node_id` and `incarnation_id` identify this process.
 
-        `on_fence` is called with the id of a broker before that broker is fenced."""
+        `on_fence` is called with the id of a broker before that broker is fenced. `avoided` returns the brokers that
+        take over only if no other can."""
         self._changes = changes
         self._watch = watch
         self._config = config
@@ -69,6 +71,7 @@ class BrokerFailures:
         self._incarnation_id = incarnation_id
         self._probe = probe
         self._on_fence = on_fence
+        self._avoided = avoided
         self._is_active = False
         self._sessions = BrokerSessions()
         # Brokers that have failed and are not fenced yet, with the reason.
@@ -292,7 +295,11 @@ class BrokerFailures:
         while len(part) == FENCED_PER_STEP:
             image = self._changes.image
             records = decide_broker_gone(
-                image, node_id, silent=self.silent(), partitions=still_in_sync(image, node_id, part)
+                image,
+                node_id,
+                silent=self.silent(),
+                avoided=self._avoided(),
+                partitions=still_in_sync(image, node_id, part),
             )
             if not self._submit_fence(broker, records, reason):
                 return
@@ -302,7 +309,8 @@ class BrokerFailures:
             if now is None or now.broker_epoch != broker.broker_epoch:
                 return
             part = list(islice(partitions, FENCED_PER_STEP))
-        self._submit_fence(broker, decide_fence(self._changes.image, node_id, silent=self.silent()), reason)
+        fence = decide_fence(self._changes.image, node_id, silent=self.silent(), avoided=self._avoided())
+        self._submit_fence(broker, fence, reason)
 
     def _submit_fence(self, broker: BrokerRegistration, records: Sequence[MetadataRecord], reason: str) -> bool:
         """Propose the records that fence a broker.

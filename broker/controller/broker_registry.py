@@ -3,6 +3,8 @@
 registered ─► fenced ──caught up──► active ──requests shutdown──► in controlled shutdown ──► fenced, until another
                 ▲                      │                                    │                incarnation registers
                 └─ session expired, or process ended ◄──────────────────────┘
+
+A broker with a sick disk is in controlled shutdown, too, but becomes active again: see `sick_disks`.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 
+from millstream.broker.cluster import DiskReport
 from millstream.broker.controller.leadership import (
     MayBeUnclean,
     decide_broker_back,
@@ -72,6 +75,8 @@ class Heartbeat:
     has_more_reports: bool = False
     # The broker's `broker.machine` setting. It is only sent if the cluster metadata does not have it yet.
     machine: str | None = None
+    # None if the broker's version does not report it.
+    disk: DiskReport | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,18 +182,24 @@ def _require_finalized(image: MetadataImage, supported: Mapping[str, FeatureRang
 
 
 def decide_heartbeat(
-    image: MetadataImage, heartbeat: Heartbeat, *, may_be_unclean: MayBeUnclean, silent: Collection[int] = ()
+    image: MetadataImage,
+    heartbeat: Heartbeat,
+    *,
+    may_be_unclean: MayBeUnclean,
+    silent: Collection[int] = (),
+    avoided: Collection[int] = (),
 ) -> HeartbeatDecision:
     """Decide on a heartbeat: fence, unfence or shut down its broker, and handle the replicas that it has lost.
 
     `silent`: other brokers that may have failed, although they are not fenced yet.
+    `avoided`: brokers that take over only if no other can.
 
     Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
     broker = registered(image, heartbeat.node_id, heartbeat.broker_epoch)
     # The epoch is the offset of the registration. A broker that has applied it knows all metadata before it.
     is_caught_up = heartbeat.metadata_offset >= broker.broker_epoch
     if heartbeat.wants_shut_down:
-        return _decide_shutdown(image, broker, is_caught_up, silent)
+        return _decide_shutdown(image, broker, is_caught_up, silent, avoided)
     lost = decide_lost_replicas(image, broker.node_id, heartbeat.replica_reports, silent=silent)
     if broker.fenced:
         if heartbeat.wants_fence or not is_caught_up:
@@ -207,18 +218,24 @@ def decide_heartbeat(
 
 
 def _decide_shutdown(
-    image: MetadataImage, broker: BrokerRegistration, is_caught_up: bool, silent: Collection[int]
+    image: MetadataImage,
+    broker: BrokerRegistration,
+    is_caught_up: bool,
+    silent: Collection[int],
+    avoided: Collection[int],
 ) -> HeartbeatDecision:
     if broker.fenced:
         return HeartbeatDecision(is_caught_up=is_caught_up, is_fenced=True, may_shut_down=True)
     records: list[MetadataRecord] = []
     if not broker.in_controlled_shutdown:
         records.append(BrokerChangeRecord(broker.node_id, broker.broker_epoch, in_controlled_shutdown=True))
-    records += decide_shutdown(image, broker.node_id, silent=silent)
+    records += decide_shutdown(image, broker.node_id, silent=silent, avoided=avoided)
     return HeartbeatDecision(records, is_caught_up=is_caught_up, may_shut_down=True)
 
 
-def decide_fence(image: MetadataImage, node_id: int, *, silent: Collection[int] = ()) -> list[MetadataRecord]:
+def decide_fence(
+    image: MetadataImage, node_id: int, *, silent: Collection[int] = (), avoided: Collection[int] = ()
+) -> list[MetadataRecord]:
     """Fence a broker until it sends heartbeats again. `silent`: other brokers that may have failed as well.
 
     If the broker is fenced already, only its partitions change. A broker that has registered but never became active is
@@ -226,7 +243,7 @@ def decide_fence(image: MetadataImage, node_id: int, *, silent: Collection[int] 
     broker = image.brokers.get(node_id)
     if broker is None:
         return []
-    gone = decide_broker_gone(image, node_id, silent=silent)
+    gone = decide_broker_gone(image, node_id, silent=silent, avoided=avoided)
     return [*gone] if broker.fenced else [BrokerChangeRecord(node_id, broker.broker_epoch, fenced=True), *gone]
 
 

@@ -39,6 +39,8 @@ from millstream.broker.controller.leadership import (
 from millstream.broker.controller.lost_replicas import decide_found_replicas, missing_reports, unreadable_partitions
 from millstream.broker.controller.proposals import Proposals
 from millstream.broker.controller.reassignment import Reassignment, decide_reassignments
+from millstream.broker.controller.relapses import Relapses
+from millstream.broker.controller.sick_disks import SickDisks
 from millstream.broker.event_loop.background import shared
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.metadata import (
@@ -86,6 +88,8 @@ class BrokerManager:
         self._unreachable: dict[int, frozenset[int]] = {}
         self._replicas = ReportedReplicas()
         self._changes = BrokerChanges(proposals, watch)
+        self.relapses = Relapses(clock.monotonic_ms)
+        self._disks = SickDisks(self._changes, self.relapses, config=config, monotonic_ms=clock.monotonic_ms)
         self._failures = BrokerFailures(
             self._changes,
             watch,
@@ -96,7 +100,8 @@ class BrokerManager:
             node_id=node_id,
             incarnation_id=incarnation_id,
             probe=probe,
-            on_fence=self._replicas.forget,
+            on_fence=self._forget_reports,
+            avoided=self.relapses.waiting,
         )
         self._is_active = False
         self._balancing: asyncio.TimerHandle | None = None
@@ -106,6 +111,10 @@ class BrokerManager:
     def unclean_election_count(self) -> int:
         """The number of unclean elections since this process started."""
         return self._changes.unclean_election_count
+
+    @property
+    def wants_disk_probes(self) -> bool:
+        return self._disks.wants_probes
 
     def close(self) -> None:
         self._active_changed(False)
@@ -157,7 +166,11 @@ class BrokerManager:
         image = self._proposals.image
         silent = self._failures.silent()
         decision = decide_heartbeat(
-            image, heartbeat, may_be_unclean=self._may_be_unclean(image), silent=silent - {node_id}
+            image,
+            heartbeat,
+            may_be_unclean=self._may_be_unclean(image),
+            silent=silent - {node_id},
+            avoided=self.relapses.waiting(),
         )
         if not self._is_active:
             raise KafkaError(ErrorCode.NOT_CONTROLLER, "this node is not the controller")
@@ -171,6 +184,8 @@ class BrokerManager:
         if node_id in silent:
             self._failures.first_heartbeat_received(node_id)
         self._report_unreachable(node_id, heartbeat.unreachable_leaders)
+        if not (decision.is_fenced or heartbeat.wants_shut_down):
+            self._disks.reported(node_id, heartbeat.disk, silent - {node_id})
         if committed is not None:
             await shared(committed)
         if not decision.is_fenced:
@@ -193,6 +208,7 @@ class BrokerManager:
             decide_unregistration(self._proposals.image, node_id, silent=self._failures.silent())
         )
         self._failures.forget(node_id)
+        self._disks.forget(node_id)
 
     # --- requests of operators -------------------------------------------------------------------------------------
 
@@ -236,6 +252,7 @@ class BrokerManager:
             self._balancing = None
         self._unreachable.clear()
         self._replicas.clear()
+        self._disks.clear()
         self._failures.end()
         if is_active:
             self._failures.begin()
@@ -243,15 +260,22 @@ class BrokerManager:
 
     # --- what brokers report ---------------------------------------------------------------------------------------
 
+    def _forget_reports(self, node_id: int) -> None:
+        self._replicas.forget(node_id)
+        self._disks.forget(node_id)
+
     def _report_unreachable(self, node_id: int, leaders: frozenset[int]) -> None:
         """Store what a heartbeat reported, and replace leaders that none of their followers can fetch from."""
         self._unreachable.pop(node_id, None)
         if not leaders:
             return
         self._unreachable[node_id] = leaders
-        records = decide_unreachable_leaders(self._proposals.image, self._unreachable)
+        image = self._proposals.image
+        records = decide_unreachable_leaders(image, self._unreachable)
         if not records:
             return
+        for leader in {image.topics_by_id[each.topic_id].partitions[each.partition].leader for each in records}:
+            self.relapses.add(leader)
         logger.warning("moving the leadership of %d partitions: no follower can fetch from their leaders", len(records))
         self._changes.submit(records, "could not replace the leaders that followers cannot fetch from")
 
@@ -299,7 +323,12 @@ class BrokerManager:
     def _balance(self) -> None:
         self._schedule_balancing()
         unreachable = frozenset[int]().union(*self._unreachable.values())
-        records = decide_preferred_leaders(self._proposals.image, unreachable)
+        waiting = self.relapses.waiting()
+        for node_id in sorted(waiting):
+            logger.info(
+                "broker %d does not lead again yet: it has failed %d times", node_id, self.relapses.count(node_id)
+            )
+        records = decide_preferred_leaders(self._proposals.image, unreachable | waiting)
         if not records:
             return
         logger.info("moving the leadership of %d partitions back to their preferred leaders", len(records))

@@ -99,6 +99,9 @@ def _refusal(
     for replica in change.new_isr_with_epochs:
         broker = image.brokers.get(replica.broker_id)
         # KIP-841, KIP-903: a replica is not in sync if it is fenced, or has restarted since it caught up.
-        if broker is None or not broker.is_active or replica.broker_epoch not in (-1, broker.broker_epoch):
+        if broker is None or broker.fenced or replica.broker_epoch not in (-1, broker.broker_epoch):
+            return ErrorCode.INELIGIBLE_REPLICA
+        # A demoted leader must be able to add the follower that will take over.
+        if broker.in_controlled_shutdown and replica.broker_id != broker_id:
             return ErrorCode.INELIGIBLE_REPLICA
     return ErrorCode.NONE

@@ -107,6 +107,7 @@ def decide_broker_gone(
     lost_directory: bytes = b"",
     is_incomplete: IsIncomplete = lambda topic_id, partition: False,
     silent: Collection[int] = (),
+    avoided: Collection[int] = (),
     partitions: Iterable[InSyncPartition] | None = None,
 ) -> list[PartitionChangeRecord]:
     """Returns the new leaders and in-sync sets of the partitions of a broker that has stopped or restarted.
@@ -116,6 +117,7 @@ def decide_broker_gone(
     `lost_directory`: the id of the broker's former data directory, if it no longer has that directory.
     `silent`: brokers that may have failed as well, although they are not fenced yet. They are not elected, and the
     partitions that they lead do not change.
+    `avoided`: brokers that have failed again and again. They are elected only if no other replica can lead.
 
     Without a live leader nobody commits records, so all members have every record and stay in the in-sync set. The
     exception is a broker that lost records: it leaves the set if there are other members."""
@@ -134,7 +136,8 @@ def decide_broker_gone(
                 continue
         was_leader = partition.leader == node_id
         if was_leader:
-            leader = choose_leader(partition.replicas, [replica for replica in others if replica in active])
+            able = [replica for replica in others if replica in active]
+            leader = choose_leader(partition.replicas, [each for each in able if each not in avoided] or able)
         else:
             leader = partition.leader if partition.leader in present else NO_LEADER
         if leader != NO_LEADER:
@@ -216,9 +219,11 @@ def decide_broker_alive(
     return records
 
 
-def decide_shutdown(image: MetadataImage, node_id: int, *, silent: Collection[int] = ()) -> list[PartitionChangeRecord]:
+def decide_shutdown(
+    image: MetadataImage, node_id: int, *, silent: Collection[int] = (), avoided: Collection[int] = ()
+) -> list[PartitionChangeRecord]:
     """Controlled shutdown: move leadership to other replicas, and remove the broker from in-sync sets."""
-    return decide_broker_gone(image, node_id, comes_back=True, silent=silent)
+    return decide_broker_gone(image, node_id, comes_back=True, silent=silent, avoided=avoided)
 
 
 def decide_unreachable_leaders(
@@ -258,16 +263,16 @@ def decide_unreachable_leaders(
 
 
 def decide_preferred_leaders(
-    image: MetadataImage, unreachable: Collection[int] = frozenset()
+    image: MetadataImage, avoided: Collection[int] = frozenset()
 ) -> list[PartitionChangeRecord]:
     """Move leadership back to each preferred leader that is active and in sync.
 
-    `unreachable`: brokers that some follower cannot fetch from. They get no leadership."""
+    `avoided` brokers get no leadership: some follower cannot fetch from them, or they have failed again and again."""
     records = []
     for topic_id, topic in image.topics_by_id.items():
         for partition in topic.partitions:
             preferred = partition.replicas[0]
-            if partition.leader != preferred and preferred not in unreachable and may_lead(image, partition, preferred):
+            if partition.leader != preferred and preferred not in avoided and may_lead(image, partition, preferred):
                 records.append(_change(topic_id, partition, leader=preferred))
     return records
 

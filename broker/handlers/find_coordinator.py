@@ -47,6 +47,7 @@ async def handle(
     services: Services, context: RequestContext, request: FindCoordinatorRequest
 ) -> FindCoordinatorResponse:
     """Find the coordinator of each key. If a key is given several times, it is answered once."""
+    services.require_current_metadata()
     is_batched = context.api_version >= BATCHED_KEYS_MIN_VERSION
     keys: Sequence[str] = request.coordinator_keys if is_batched else [request.key]
     denied: list[tuple[str, KafkaError]] = []

@@ -66,6 +66,7 @@ Refusals = Mapping[str, ErrorCode]
 def handle(
     services: Services, context: RequestContext, request: MetadataRequest
 ) -> MetadataResponse | Coroutine[Any, Any, MetadataResponse | EncodedResponse]:
+    services.require_current_metadata()
     if _is_malformed(context.api_version, request.topics or []):
         return _refusal(services, context, request)
     if _wants_all(context.api_version, request) and is_large(services.metadata.image):

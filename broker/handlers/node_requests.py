@@ -17,7 +17,13 @@ import logging
 
 import msgspec
 
-from millstream.broker.cluster import read_directory_state, read_replica_reports, read_unreachable_leaders
+from millstream.broker.cluster import (
+    read_directory_state,
+    read_disk_report,
+    read_replica_reports,
+    read_unreachable_leaders,
+    write_probe_request,
+)
 from millstream.broker.controller import Heartbeat, Registration
 from millstream.broker.event_loop.background import shared
 from millstream.broker.handler_support import Services
@@ -172,14 +178,18 @@ async def broker_heartbeat(
             unreachable_leaders=read_unreachable_leaders(request),
             replica_reports=reports,
             has_more_reports=has_more_reports,
+            disk=read_disk_report(request),
             machine=machine_in(request.unknown_tagged_fields),
         )
     )
-    return BrokerHeartbeatResponse(
+    response = BrokerHeartbeatResponse(
         is_caught_up=decision.is_caught_up,
         is_fenced=decision.is_fenced,
         should_shut_down=decision.may_shut_down,
     )
+    if services.brokers.wants_disk_probes:
+        write_probe_request(response, services.metadata.image.metadata_offset)
+    return response
 
 
 async def alter_partition(

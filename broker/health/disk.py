@@ -92,9 +92,14 @@ class Disk:
 
         return run
 
-    async def state(self) -> DiskState:
+    @property
+    def commit_waits_ms(self) -> int:
+        """The age of the running commit. 0 if there is none."""
         began_ms = self._commit_began_ms
-        if began_ms is not None and self._monotonic_ms() - began_ms > COMMIT_MS_MAX:
+        return 0 if began_ms is None else self._monotonic_ms() - began_ms
+
+    async def state(self) -> DiskState:
+        if self.commit_waits_ms > COMMIT_MS_MAX:
             return DiskState(hangs=True)
         if self._check is None or self._check.done():
             self._check = asyncio.ensure_future(asyncio.to_thread(self._measure))

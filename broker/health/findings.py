@@ -49,6 +49,8 @@ class Kind(StrEnum):
     DISK_HANGS = "disk_hangs"
     FILES_REMOVED = "files_removed"
     JOURNAL_NOT_TRIMMED = "journal_not_trimmed"
+    DISK_SLOW = "disk_slow"
+    NODE_DEMOTED = "node_demoted"
     REPLICAS_OFFLINE = "replicas_offline"
     REPLICAS_DAMAGED = "replicas_damaged"
     REPLICAS_STALLED = "replicas_stalled"

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from millstream.broker.cluster import SLOW_MS
 from millstream.broker.health.disk import Disk, DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
 
@@ -39,6 +40,12 @@ class NodeState:
     has_leases: bool = False
     # The storage error that blocks writes until the node is restarted. Empty if there is none.
     storage_failure: str = ""
+    # What the probes of the disk show, and whether other brokers have taken over because of it.
+    disk_hangs: bool = False
+    disk_is_slow: bool = False
+    is_demoted: bool = False
+    # The disk hangs, and this node receives no more changes of the metadata.
+    has_old_metadata: bool = False
 
     def why_not_serving(self) -> str:
         """Why this node does not answer clients. Empty if it does."""
@@ -80,9 +87,10 @@ class NodeHealth:
         self._logged: frozenset[Finding] = frozenset()
 
     async def findings(self) -> list[Finding]:
-        disk = await self._disk.state()
+        disk = await self._disk_state()
         return [
             *self._of_disk(disk),
+            *self._of_disk_speed(disk),
             *self._of_partitions(),
             *self._of_replicas(),
             *self._of_clocks(),
@@ -96,7 +104,7 @@ class NodeHealth:
 
     async def why_no_writes(self) -> str:
         """Why this node refuses the writes of clients. Empty if it accepts them."""
-        found = self._of_disk(await self._disk.state())
+        found = self._of_disk(await self._disk_state())
         return " ".join(finding.text for finding in found if finding.kind in REFUSES_WRITES)
 
     async def log_changes(self) -> None:
@@ -107,6 +115,9 @@ class NodeHealth:
         for finding in self._logged - found:
             logger.warning("no longer: %s", finding.sentence)
         self._logged = found
+
+    async def _disk_state(self) -> DiskState:
+        return DiskState(hangs=True) if self._state.disk_hangs else await self._disk.state()
 
     def _of_disk(self, disk: DiskState) -> Iterator[Finding]:
         node_id, where = self._node_id, f"the disk of node {self._node_id}"
@@ -150,6 +161,25 @@ class NodeHealth:
                 f"Node {node_id} cannot write to its disk: {failure}",
                 "Restart the node when the disk is in order.",
                 node_id,
+            )
+
+    def _of_disk_speed(self, disk: DiskState) -> Iterator[Finding]:
+        if self._state.disk_is_slow and not disk.hangs:
+            yield Finding(
+                Kind.DISK_SLOW,
+                Severity.WARNING,
+                f"The disk of node {self._node_id} takes {SLOW_MS} ms or more for every sync",
+                "Check the disk, and what else uses it.",
+                self._node_id,
+            )
+        if self._state.is_demoted:
+            yield Finding(
+                Kind.NODE_DEMOTED,
+                Severity.WARNING,
+                f"Node {self._node_id} has handed its partitions over, because its disk hung or was far slower than "
+                "the others",
+                "It returns by itself when the disk has worked for a while.",
+                self._node_id,
             )
 
     def _of_partitions(self) -> Iterator[Finding]:

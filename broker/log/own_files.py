@@ -37,7 +37,7 @@ _IN_DATA_DIRECTORY = re.compile(
     r"""( (recovery-point|log-start|cleaner|replication|metadata)-offset-checkpoint
         | (empty-producer-state|closed-size|creation-id)-checkpoint
         | meta\.properties | first-users | first-cluster-id | waits-for-vote | boot-id | may-lack-records
-        | \.kafka_cleanshutdown | \.lock | \.backup\.lock | \.reserve | \.write-check
+        | \.kafka_cleanshutdown | \.lock | \.backup\.lock | \.reserve | \.write-check | \.disk-probe
         )(\.tmp)?""",
     re.VERBOSE,
 )

@@ -38,6 +38,7 @@ class BrokerRegistration:
     broker_epoch: int = 0
     incarnation_id: bytes = bytes(16)
     fenced: bool = False
+    # The broker is stopping, or is demoted because of its disk.
     in_controlled_shutdown: bool = False
     # Lowest and highest supported level by feature. Empty if the broker's version did not report it.
     features: Mapping[str, FeatureRange] = field(default_factory=dict)

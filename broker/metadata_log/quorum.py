@@ -19,6 +19,8 @@ PROPOSALS_MAX = 10_000
 LIMITS = JournalLimits(
     commit_bytes_max=1 << 20, commit_entries_max=4096, segment_bytes=SNAPSHOT_INTERVAL_BYTES, spare_segments_max=1
 )
+# A node whose disk hangs acknowledges nothing. It still receives this many changes of the metadata.
+UNACKNOWLEDGED_APPENDS_MAX = 512
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,6 +48,7 @@ class QuorumSettings:
             election_ticks=max(2 * self.heartbeat_ticks, self.election_timeout_ms // self.tick_ms),
             heartbeat_ticks=self.heartbeat_ticks,
             proposals_pending_max=self.proposals_max,
+            inflight_messages_max=UNACKNOWLEDGED_APPENDS_MAX,
         )
 
 

@@ -23,6 +23,7 @@ from millstream.broker.metadata_log.log_storage import open_log
 from millstream.broker.metadata_log.peers import Peers
 from millstream.broker.metadata_log.quorum import QuorumSettings
 from millstream.broker.metadata_log.ready_loop import ReadyLoop, SnapshotTaker
+from millstream.broker.metadata_log.slow_leader import SlowLeader
 from millstream.broker.metadata_log.snapshot_file import Snapshot
 from millstream.broker.metadata_log.transport import Transport
 from millstream.broker.metadata_log.watch import LeadershipWatch
@@ -151,11 +152,25 @@ class RaftQuorum:
 
     async def transfer_leadership(self) -> None:
         """Transfer leadership to the voter with the longest log, if there is one. Returns after the attempt."""
+        target = self.begin_transfer()
+        if target is not None:
+            await self.watch.changed_or_lost(target, STOP_TIMEOUT_S)
+
+    def begin_transfer(self) -> int | None:
+        """As `transfer_leadership`, without waiting. Returns the chosen voter."""
         target = self._peers.successor(self._node.status()) if self.is_leader else None
         if target is not None:
             self._node.transfer_leadership(target)
             self._readies.schedule()
-            await self.watch.changed_or_lost(target, STOP_TIMEOUT_S)
+        return target
+
+    @property
+    def write_waits_ms(self) -> int:
+        return self._readies.write_waits_ms
+
+    def bypass_stalled_disk(self) -> None:
+        """From now on, apply committed entries even while this node cannot store them."""
+        self._readies.may_bypass_disk = True
 
     # --- start and stop ------------------------------------------------------------------------------------------
 
@@ -373,6 +388,8 @@ class RaftQuorum:
                 self._elections.schedule()  # a node without a log may have just finished waiting for the other voters
             self._node.tick()
             self._readies.schedule()
+        if self.is_leader and self._slow_leader.tick(*self._node.indexes) and self.begin_transfer() is not None:
+            logger.warning("handing over the metadata log: the other controllers store it far faster than this disk")
 
     # --- applying ------------------------------------------------------------------------------------------------
 
@@ -428,6 +445,7 @@ class RaftQuorum:
     def _entries_applied(self, entries: Sequence[Entry]) -> None:
         if entries[-1].term == self._soft.term and self._node.is_leader and self._active_term != self._soft.term:
             self._active_term = self._soft.term
+            self._slow_leader = SlowLeader(self._settings.election_timeout_ms // self._settings.tick_ms)
             self.watch.notify(self)
         self._snapshots.applied(sum(len(entry.data) for entry in entries))
 

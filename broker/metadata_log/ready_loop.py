@@ -7,6 +7,9 @@ Readies that arrive while the worker is busy are staged and share its next sync:
 without data for the disk is processed at once, unless others are waiting before it. Processing starts in the next
 iteration of the event loop, so that everything that arrives in one iteration shares a Ready. A disk error is final.
 
+A write that takes longer than STALLED_S does not hold up what the other voters have committed: the node applies that
+without its disk. So it still learns of new leaders, and tells its clients.
+
 `SnapshotTaker` uses the same worker: when the log has grown enough, it writes a snapshot and trims the log.
 """
 
@@ -27,6 +30,7 @@ from millstream.wal import StorageError
 
 # How many Readies (batches of the Raft core's output) may wait for the disk. Further changes collect in the core.
 READIES_PENDING_MAX = 256
+STALLED_S = 0.25
 
 _Staged = tuple[Ready, Snapshot | None]
 
@@ -59,6 +63,16 @@ class ReadyLoop:
         self._pending_count = 0
         self._writing: asyncio.Future[None] | None = None
         self.has_stopped = False
+        # Whether entries may be applied before they are durable here, and whether the running write is that late.
+        self.may_bypass_disk = False
+        self._is_stalled = False
+        self._write_began_s = 0.0
+        self._stall_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def write_waits_ms(self) -> int:
+        """The age of the running write if it is stalled, otherwise 0."""
+        return int(1000 * (self._loop.time() - self._write_began_s)) if self._is_stalled else 0
 
     def schedule(self) -> None:
         """Process the changes of the Raft core in the next iteration of the event loop."""
@@ -88,6 +102,11 @@ class ReadyLoop:
                 self._fail(error)
 
     def _take_readies(self) -> None:
+        if self._is_stalled and not self.has_stopped:
+            unstored = self._node.ready_without_storage()
+            self._send(unstored.early_messages)
+            self._process_ready(unstored, None)
+            return
         while not self.has_stopped and self._pending_count < READIES_PENDING_MAX:
             ready = self._node.ready()
             if ready is None:
@@ -109,9 +128,19 @@ class ReadyLoop:
         writing = self._loop.run_in_executor(self._worker, partial(_write_all, self._storage, staged))
         self._writing = writing
         writing.add_done_callback(partial(self._written, staged))
+        if self.may_bypass_disk:
+            self._write_began_s = self._loop.time()
+            self._stall_timer = self._loop.call_later(STALLED_S, self._stalled)
+
+    def _stalled(self) -> None:
+        self._is_stalled = True
+        self.schedule()
 
     def _written(self, staged: deque[_Staged], writing: asyncio.Future[None]) -> None:
         self._writing = None
+        was_stalled, self._is_stalled = self._is_stalled, False
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
         error = writing.exception()
         if error is not None:
             self._fail(error)
@@ -120,6 +149,8 @@ class ReadyLoop:
             for ready, snapshot in staged:
                 self._pending_count -= 1
                 self._finish(ready, snapshot)
+            if was_stalled:
+                self._take_readies()  # what has collected in the core shares the next sync
             self._write()
             self._take_readies()
         except Exception as fault:  # noqa: BLE001 - as above

@@ -18,6 +18,7 @@ from millstream.broker.cluster import (
     ControllerChannel,
     ControllerSenders,
     Departures,
+    DiskWatch,
     Forwarder,
     MissingVote,
     QuorumJoiner,
@@ -107,6 +108,12 @@ class MetadataServices:
         self.controller_senders = None if config.is_controller else senders
         self._build_log()
         self._build_controller()
+        self.disk_watch = DiskWatch(
+            core.platform.filesystem,
+            config.data_directory,
+            monotonic_ms=core.clock.monotonic_ms,
+            session_timeout_ms=config.broker_session_timeout_ms,
+        )
         self.lifecycle = BrokerLifecycle(
             node_id=config.node_id,
             channel=self.channel,
@@ -118,6 +125,7 @@ class MetadataServices:
             on_isolated=on_isolated,
             barrier=self.quorum.barrier,
             lost=lambda: self.quorum.watch.lost,
+            disk=self.disk_watch,
         )
         self.quorum.watch.on_leader(self.lifecycle.controller_changed)
         self.quorum.watch.on_lost(self.lifecycle.node_lost)
@@ -254,6 +262,7 @@ class MetadataServices:
             incarnation_id=self.incarnation_id,
             probe=self._transport.probe,
         )
+        publisher.subscribe(self.brokers.relapses.on_metadata_update)
         self.voters = VoterManager(
             proposals=proposals,
             quorum=quorum,

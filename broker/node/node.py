@@ -37,6 +37,7 @@ from millstream.broker.health.node import NodeHealth, NodeState
 from millstream.broker.log import CREATION_ID_END
 from millstream.broker.metadata import EMPTY_IMAGE, RESOURCE_BROKER, MetadataDelta, MetadataImage, MetadataPublisher
 from millstream.broker.network import Dispatcher
+from millstream.broker.node.blocked_loop import BlockedLoopWatch
 from millstream.broker.node.coordinators import Coordinators
 from millstream.broker.node.core import NodeCore
 from millstream.broker.node.diagnostics import describe_node, warn_of_single_replicas
@@ -48,6 +49,7 @@ from millstream.broker.node.metadata_services import MetadataServices
 from millstream.broker.node.optional_parts import OptionalParts
 from millstream.broker.node.partition_services import PartitionServices
 from millstream.broker.node.security import NodeSecurity
+from millstream.broker.node.sick_disk import SickDisk
 from millstream.broker.node.start_checks import check_start, forget_votes, make_room, unreadable_remote_logs
 from millstream.broker.node.storage import MetadataOffsetCheckpoint, forget_missing_records, open_storage
 from millstream.broker.partition import Partition
@@ -156,6 +158,10 @@ class Node:
         await self._optional.serve_clients(self._listeners)
         await self._health.log_changes()
 
+    def watch_event_loop(self) -> BlockedLoopWatch:
+        """For a node that has its process to itself."""
+        return self._sick_disk.watch_event_loop({listener.port for listener in self._listeners.for_clients})
+
     async def leave(self) -> None:
         """Move leadership to other brokers after a `failure`. Call it instead of `stop`, and then end the process.
 
@@ -175,6 +181,7 @@ class Node:
         self._coordinators.close_channels()
         self._handover.close()
         await self._background.stop()
+        await self._sick_disk.stop()
         await self._optional.stop_background_work()
         await self._partition_services.stop()
         self._optional.close()
@@ -265,6 +272,8 @@ class Node:
             self._fail(problem)
 
     def _start_background_tasks(self, config: BrokerConfig) -> None:
+        self._sick_disk = SickDisk(self._core, self._metadata_services, self._partitions, self._disk, self._state)
+        self._sick_disk.start()
         self._housekeeping.start(self._background)
         self._partition_services.start_replication(self._background)
         self._background.every(FILE_CHECK_S, "files", self._file_watch.check)

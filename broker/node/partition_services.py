@@ -92,6 +92,7 @@ class PartitionServices:
             loop=loop,
             throttle=self.new_throttle(replication.FOLLOWER),
             on_damage=self.log_checks.leader_sent_damage,
+            directory_sync=self._directory_sync,
         )
         self._replication.on_unreachable_leaders(metadata.lifecycle.report_unreachable_leaders)
         self.tiering = build_tiering(self.table)

@@ -135,7 +135,8 @@ async def _serve(
         on_ready(node)
         reports.notify(READY, status="serving clients")
     reports.feed_watchdog(loop)
-    await node.stop_requested.wait()
+    with node.watch_event_loop():
+        await node.stop_requested.wait()
     reports.notify(STOPPING, status=node.failure or "moving leadership to other nodes, and closing the logs")
     if node.failure:
         await node.leave()

@@ -3,7 +3,8 @@
 The journal relies on the log's files still existing after a crash. So the first write to a new log must sync its
 directory entries (`NewFiles.make_durable`), which takes three syncs. For a topic with a thousand partitions,
 this would block the event loop for seconds. The worker therefore syncs new logs as soon as they are created. A produced
-batch that arrives before the worker has finished waits for it. Any other write does the syncs itself.
+batch that arrives before the worker has finished waits for it, and a follower fetches its batch again. Any other write
+does the syncs itself.
 """
 
 from __future__ import annotations

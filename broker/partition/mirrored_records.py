@@ -49,6 +49,7 @@ class MirroredRecords:
 
         Raises KafkaError or StorageError."""
         log, appended_end, self._appended_end = self._partition.log, self._appended_end, -1
+        self._partition.require_journal()
         if appended_end not in (-1, log.log_end_offset):
             # The log has dropped the records of the last append, so these would follow after a gap.
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, "the disk refused records, so they are fetched again")

@@ -317,11 +317,20 @@ class Partition:
             self.following.stored()
 
     def fail(self, reason: str) -> None:
-        """Acknowledge nothing more until a restart, because the journal has failed. Reads continue."""
+        """Acknowledge nothing more, because the journal has failed or hangs. Reads continue."""
         self._failure = reason
         self._deletions.fail(ErrorCode.KAFKA_STORAGE_ERROR, reason)
         if self.leading is not None:
             self.leading.fail_waiters(ErrorCode.KAFKA_STORAGE_ERROR)
+
+    def require_journal(self) -> None:
+        """Raises KafkaError after `fail`."""
+        if self._failure:
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, self._failure)
+
+    def recover(self) -> None:
+        """Accept records again after `fail`, because the journal was only hanging."""
+        self._failure = ""
 
     # --- leading -----------------------------------------------------------------------------------------------
 

@@ -502,7 +502,7 @@ class PartitionTable:
         return self._group_commit.waiter_count
 
     def fail_all(self, reason: str) -> None:
-        """Make all partitions stop acknowledging, because the journal has failed. Reads continue."""
+        """Make all partitions stop acknowledging, because the journal has failed or hangs. Reads continue."""
         for partition in self:
             partition.fail(reason)
         self._group_commit.end_all()

@@ -17,6 +17,8 @@ from pathlib import Path
 
 LOCK_FILE = ".lock"
 BACKUP_LOCK_FILE = ".backup.lock"
+# Written to measure the disk, and never read.
+PROBE_FILE = ".disk-probe"
 BACKUP_RETRY_S = 0.05
 
 

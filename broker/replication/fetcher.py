@@ -31,6 +31,7 @@ from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.log import EarlierRecords
 from millstream.broker.network import PeerUnreachable
 from millstream.broker.partition import (
+    LogDirectorySync,
     Partition,
     require_accepted,
     restart_at,
@@ -113,7 +114,9 @@ class Fetcher:
         on_damage: OnDamage | None = None,
         on_lag_changed: Callable[[Partition], None] = lambda partition: None,
         on_forgotten: Callable[[TopicIdPartition], None] = lambda key: None,
+        directory_sync: LogDirectorySync | None = None,
     ) -> None:
+        self._directory_sync = directory_sync
         self._on_damage = on_damage
         self._on_lag_changed = on_lag_changed
         self._on_forgotten = on_forgotten
@@ -448,6 +451,10 @@ class Fetcher:
 
     def _append(self, followed: Followed, records: bytes | memoryview) -> None:
         log = followed.partition.log
+        if log.new_files.paths and self._directory_sync is not None and self._directory_sync.is_pending(log):
+            # The write would sync the new directory on the event loop, and a slow disk would stop the whole node.
+            self._directory_sync.when_synced(log, lambda: self.fetch_again(followed.key))
+            return
         self._append_records(followed.partition, records)
         if self._throttle is not None and self._throttle.covers(log.topic, log.partition):
             self._throttle.record(len(records))

@@ -10,7 +10,13 @@ from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import MetadataDelta, MetadataImage, MetadataPublisher
-from millstream.broker.partition import HighWatermarkCheckpoint, Partition, PartitionTable, high_watermarks_of
+from millstream.broker.partition import (
+    HighWatermarkCheckpoint,
+    LogDirectorySync,
+    Partition,
+    PartitionTable,
+    high_watermarks_of,
+)
 from millstream.broker.replication.fetch_session_handler import FetchSessionHandler
 from millstream.broker.replication.fetcher import Fetcher, FindEarlierRecords, OnDamage, Peer
 from millstream.broker.replication.isr_proposals import Controller, IsrProposals
@@ -50,6 +56,7 @@ class Replication:
         loop: asyncio.AbstractEventLoop,
         throttle: ReplicationThrottle | None = None,
         on_damage: OnDamage | None = None,
+        directory_sync: LogDirectorySync | None = None,
     ) -> None:
         """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener."""
         self._config = config
@@ -60,6 +67,7 @@ class Replication:
         self._loop = loop
         self._throttle = throttle
         self._on_damage = on_damage
+        self._directory_sync = directory_sync
         self._node_id = partitions.node_id
         self._bulk_appends = BulkAppends(partitions, loop)
         self._lanes = Lanes(config, self._bulk_appends, self._is_in_sync)
@@ -157,6 +165,7 @@ class Replication:
                 on_damage=self._on_damage,
                 on_lag_changed=self._check_lane,
                 on_forgotten=self._fetch_again,
+                directory_sync=self._directory_sync,
             )
         return fetcher
 

@@ -87,7 +87,7 @@ groups:
         # Everything without a rule of its own, also what later versions find.
         expr: |
           max by (namespace, job, node, problem, advice)
-            (millstream_problems{kind!~"partitions_.*|no_spare_controller|disk_.*|storage_failed|certificate_.*"})
+            (millstream_problems{kind!~"partitions_.*|no_spare_controller|disk_(.*full|hangs)|storage_failed|certificate_.*"})
         for: 10m
         labels: {severity: warning}
         annotations: *finding

@@ -119,4 +119,4 @@ def _address(broker: BrokerRegistration) -> str:
 def _state(broker: BrokerRegistration) -> str:
     if broker.fenced:
         return "not reachable"
-    return "stopping" if broker.in_controlled_shutdown else "active"
+    return "handing over" if broker.in_controlled_shutdown else "active"
