@@ -92,9 +92,14 @@ class Response:
 
     def read(self, bytes_max: int) -> bytes:
         """The content. Raises ResponseTooLarge, or another of FAILURES."""
+        if self._content.closed:  # the content of a redirect is dropped
+            return b""
         content = self._content.read(bytes_max + 1)
         if len(content) > bytes_max:
             raise ResponseTooLarge("the response is too large")
+        # With a size, `read` does not report that the connection ended before Content-Length was reached.
+        if getattr(self._content, "length", None):
+            raise HTTPException("the response is incomplete")
         return content
 
 

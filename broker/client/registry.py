@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 from base64 import b64encode
 from http import HTTPStatus
@@ -13,6 +14,11 @@ from millstream.broker.client.connection import CONNECT_TIMEOUT_S
 from millstream.broker.client.errors import ClientError
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
+
+# A comma between two addresses. One before an @ of the same address is part of a password.
+_SEPARATOR = re.compile(r",(?![^/@]*@)")
+_PATH_OF_ALL_REGISTRIES = "/subjects?limit=1"
+_REGISTRATION = re.compile(r"/subjects/[^/]+/versions")
 
 
 class RegistryRefused(ClientError):
@@ -31,11 +37,36 @@ class RegistryRefused(ClientError):
 class RegistryClient:
     """A blocking client for a schema registry.
 
-    `url` may contain a login: http://alice:PASSWORD@host:8081. `tls` is used for https; None trusts the system's
-    certificate authorities. Redirects are not followed, because they could send the password elsewhere."""
+    `url` may list several nodes with commas: the first one that answers is enough. Each may contain a login:
+    http://alice:PASSWORD@host:8081. `tls` is used for https; None trusts the system's certificate authorities.
+    Redirects are not followed, because they could send the password elsewhere."""
 
     def __init__(self, url: str, *, timeout_s: float, tls: ssl.SSLContext | None, login: str = "") -> None:
-        """`login` is USER:PASSWORD. Raises ClientError if `url` is not a valid http or https address."""
+        """`login` is USER:PASSWORD. Raises ClientError if `url` is not a list of http or https addresses."""
+        self._nodes = [_Node(each.strip(), timeout_s, tls, login) for each in _SEPARATOR.split(url.strip(", "))]
+        self.address = ",".join(node.address for node in self._nodes)
+
+    def get(self, path: str) -> Any:
+        """GET `path`, which may include a query string. Returns the same as `ask`. Raises ClientError."""
+        return self.ask("GET", path)
+
+    def ask(self, method: str, path: str, body: Any = None) -> Any:
+        """Send a request. Returns the parsed JSON, or None if a lookup finds nothing. Raises ClientError."""
+        *others, last = self._nodes
+        for node in others:
+            try:
+                return node.ask(method, path, body)
+            except ClientError as error:
+                if isinstance(error, RegistryRefused) and not error.is_failure:
+                    raise
+                self._nodes = [*(each for each in self._nodes if each is not node), node]
+        return last.ask(method, path, body)
+
+
+class _Node:
+    """One address of a registry."""
+
+    def __init__(self, url: str, timeout_s: float, tls: ssl.SSLContext | None, login: str) -> None:
         try:
             parts = urlsplit(url if "://" in url else f"http://{url}")
             host, port = parts.hostname, parts.port
@@ -54,12 +85,16 @@ class RegistryClient:
             self._headers["Authorization"] = f"Basic {b64encode(login.encode()).decode()}"
         self.address = f"{parts.scheme}://{host}" + (f":{port}" if port else "")
 
-    def get(self, path: str) -> Any:
-        """GET `path`, which may include a query string. Returns the same as `ask`. Raises ClientError."""
-        return self.ask("GET", path)
+    def ask(self, method: str, path: str, body: Any) -> Any:
+        status, content = self._send(method, path, body)
+        found = read_answer(status, content, self.address, method, path)
+        # An unknown path has the plain code 404. Either the registry lacks this feature, or its address is wrong.
+        is_unknown_path = found is None and json.loads(content).get("error_code", status) == status
+        if is_unknown_path and self._send("GET", _PATH_OF_ALL_REGISTRIES, None)[0] == status:
+            raise RegistryRefused(f"there is no schema registry at {self._url} (status 404): check the path", status)
+        return found
 
-    def ask(self, method: str, path: str, body: Any = None) -> Any:
-        """Send a request. Returns the parsed JSON, or None if the registry answers "not found". Raises ClientError."""
+    def _send(self, method: str, path: str, body: Any) -> tuple[int, bytes]:
         # Imported here to keep the start fast: most programs that import this module never contact a registry.
         from millstream.broker.blocking_http import FAILURES, HttpClient, reason_of
 
@@ -72,10 +107,10 @@ class RegistryClient:
                 content = response.read(RESPONSE_BYTES_MAX)
         except FAILURES as error:
             raise ClientError(f"the schema registry at {self.address} does not answer: {reason_of(error)}") from None
-        return read_answer(response.status, content, self.address)
+        return response.status, content
 
 
-def read_answer(status: int, content: bytes, address: str) -> Any:
+def read_answer(status: int, content: bytes, address: str, method: str = "GET", path: str = "") -> Any:
     """The JSON of an answer, or None if the registry does not have what was asked for. Raises RegistryRefused."""
     try:
         found = json.loads(content)
@@ -83,7 +118,9 @@ def read_answer(status: int, content: bytes, address: str) -> Any:
         found = None
     # A 404 only means "not found" if its body has the registry's error code. A 404 without it may come from a proxy
     # while the registry restarts, and is raised as an error below.
-    if status == HTTPStatus.NOT_FOUND and isinstance(found, dict) and found.keys() & {"error_code", "code"}:
+    has_code = isinstance(found, dict) and found.keys() & {"error_code", "code"}
+    is_write = method == "PUT" or (method == "POST" and _REGISTRATION.match(path))
+    if status == HTTPStatus.NOT_FOUND and has_code and not is_write:
         return None
     if status == HTTPStatus.OK and found is not None:
         return found

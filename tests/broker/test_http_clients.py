@@ -94,7 +94,9 @@ def test_content_is_read_up_to_the_limit(fetch, framing):
 
 
 @pytest.mark.parametrize("fetch", [get, get_on_event_loop])
-@pytest.mark.parametrize("sent", [b"", b"SSH-2.0\r\n\r\n", CHUNKS[:-9]])
+@pytest.mark.parametrize(
+    "sent", [b"", b"SSH-2.0\r\n\r\n", CHUNKS[:-9], answer(b"hello")[:-1], answer(b"later", "503 Busy")[:-5]]
+)
 def test_broken_response_is_a_failure(fetch, sent):
     with serving(sent) as server, pytest.raises(FAILURES):
         fetch(server.url)
@@ -235,3 +237,32 @@ def test_health_command_imports_no_http_library():
     )
     with serving(answer()) as server:
         assert subprocess.check_output([sys.executable, "-c", code, str(server.server_port)], text=True) == "0\n"
+
+
+def not_found(code):
+    return answer(b'{"error_code": %d}' % code, "404 Not Found")
+
+
+def test_registry_tells_a_wrong_address_from_a_missing_subject_or_feature():
+    with serving(not_found(40401), not_found(404), answer(b"[]"), not_found(404), not_found(404)) as server:
+        registry = RegistryClient(f"{server.url}/api", timeout_s=TIMEOUT_S, tls=None)
+        assert registry.get("/subjects/a/versions") is None
+        assert registry.get("/contexts") is None
+        with pytest.raises(RegistryRefused, match=f"no schema registry at {server.url}/api "):
+            registry.get("/subjects/a/versions")
+
+
+def test_registration_that_is_not_found_is_an_error():
+    with serving(not_found(40401)) as server, pytest.raises(RegistryRefused, match="status 404"):
+        RegistryClient(server.url, timeout_s=TIMEOUT_S, tls=None).ask("POST", "/subjects/a/versions", {})
+
+
+def test_registry_stays_with_the_first_node_of_a_list_that_answers():
+    with serving(b"") as broken, serving(answer(b"[1]"), answer(b"[2]")) as server:
+        urls = f"{broken.url}, {server.url}".replace("//", "//a:b,c@")
+        registry = RegistryClient(urls, timeout_s=TIMEOUT_S, tls=None)
+
+        assert [registry.get("/subjects"), registry.get("/subjects")] == [[1], [2]]
+
+    assert len(broken.requests) == 1
+    assert server.requests[0].headers["Authorization"] == "Basic YTpiLGM="

@@ -34,3 +34,12 @@ def test_command_can_end_nodes_and_its_exit_status_is_returned(tmp_path) -> None
     kept = re.search(r"kept in (\S+)", outcome.stderr)
     assert kept, outcome.stderr
     shutil.rmtree(kept[1])
+
+
+def test_unknown_option_is_not_taken_for_the_command():
+    command = [sys.executable, "-m", "millstream", "cluster", "run", "--topic", "orders", "--", "true"]
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert done.returncode == 2
+    assert "No such option" in done.stderr

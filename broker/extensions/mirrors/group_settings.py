@@ -64,10 +64,14 @@ def copy_group_settings(
         _, reasons = copy_settings(target, ResourceType.GROUP, group, (theirs, ours), _never, why_kept)
         for setting, why in reasons.items():
             remarks.add(KIND, setting, group, why)
-        queue = theirs[DEAD_LETTER_QUEUE].value if DEAD_LETTER_QUEUE in theirs else ""
-        if queue and any(each.error_code for each in target.metadata([queue]).topics):
-            remarks.add(KIND, DEAD_LETTER_QUEUE, group, f"the cluster of the copy has no topic {queue}")
+        name_missing_dead_letter_queue(remarks, group, theirs, target)
     remarks.report(skip)
+
+
+def name_missing_dead_letter_queue(remarks: Remarks, group: str, wanted: Configs, target: Client) -> None:
+    queue = wanted[DEAD_LETTER_QUEUE].value if DEAD_LETTER_QUEUE in wanted else ""
+    if queue and any(each.error_code for each in target.metadata([queue]).topics):
+        remarks.add(KIND, DEAD_LETTER_QUEUE, group, f"the cluster of the copy has no topic {queue}")
 
 
 def _never(setting: str) -> bool:

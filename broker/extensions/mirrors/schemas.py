@@ -71,33 +71,21 @@ class OwnRegistry:
             return response
 
         response = self._client.retry(send)
-        return read_answer(response.status, bytes(response.content), "this cluster")
+        return read_answer(response.status, bytes(response.content), "this cluster", method, path)
 
 
-class OtherRegistry:
+class OtherRegistry(RegistryClient):
     """The registry at `schema.registry.url`, which can name several nodes. The first one that answers is enough.
 
     Their TLS certificates are checked with the same `ssl.*` settings as those of the brokers."""
 
     def __init__(self, settings: MirrorSettings) -> None:
-        self._nodes = [
-            RegistryClient(
-                url.strip(),
-                timeout_s=settings.request_timeout_ms / 1000,
-                tls=tls_context(settings.texts),
-                login=settings.schema_registry_basic_auth_user_info,
-            )
-            for url in settings.schema_registry_url.split(",")
-        ]
-
-    def ask(self, method: str, path: str, body: Any = None) -> Any:
-        for node in self._nodes[:-1]:
-            try:
-                return node.ask(method, path, body)
-            except ClientError as error:
-                if isinstance(error, RegistryRefused) and not error.is_failure:
-                    raise
-        return self._nodes[-1].ask(method, path, body)
+        super().__init__(
+            settings.schema_registry_url,
+            timeout_s=settings.request_timeout_ms / 1000,
+            tls=tls_context(settings.texts),
+            login=settings.schema_registry_basic_auth_user_info,
+        )
 
 
 def cluster_of(registry: Registry) -> str:
@@ -378,12 +366,9 @@ def _begin_import(
         return False
     for scope in scopes:
         try:
-            answer = target.ask("PUT", f"{_path('mode', scope)}?force=true", {"mode": "IMPORT"})
-            why = "it has no modes" if answer is None else ""
+            target.ask("PUT", f"{_path('mode', scope)}?force=true", {"mode": "IMPORT"})
         except RegistryRefused as error:
-            why = str(error)
-        if why:
-            skip("schemas", "all", f"the registry does not accept ids (mode IMPORT): {why}")
+            skip("schemas", "all", f"the registry does not accept ids (mode IMPORT): {error}")
             return False
     return True
 

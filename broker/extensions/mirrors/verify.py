@@ -33,7 +33,11 @@ from millstream.broker.extensions.mirrors.cluster_differences import (
     name_fewer_replicas,
 )
 from millstream.broker.extensions.mirrors.group_offsets import FINISHED_JOBS, why_repeated
-from millstream.broker.extensions.mirrors.group_settings import DEFAULT_PACE, settings_of_groups
+from millstream.broker.extensions.mirrors.group_settings import (
+    DEFAULT_PACE,
+    name_missing_dead_letter_queue,
+    settings_of_groups,
+)
 from millstream.broker.extensions.mirrors.late_records import LateRecords
 from millstream.broker.extensions.mirrors.outgoing_groups import Translator
 from millstream.broker.extensions.mirrors.outgoing_offsets import PartitionOffsets, read_table
@@ -148,6 +152,7 @@ class Verifier:
             for group, theirs, ours in found:
                 for each in differences(theirs, ours):
                     remarks.add("group setting", each.setting, group, each.text)
+                name_missing_dead_letter_queue(remarks, group, theirs, self._target)
             remarks.report(self._differs)
         with self._checking("group offsets", "all"):
             self._compare_groups()

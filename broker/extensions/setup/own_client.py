@@ -123,4 +123,4 @@ class OwnRegistry(RegistryClient):
         path, _, query = path.partition("?")
         request = RegistryRequest(method, path, query, b"" if body is None else json.dumps(body).encode())
         response = self._own_connections.run(lambda: self._registry.answer(request))
-        return read_answer(response.status, response.content, self.address)
+        return read_answer(response.status, response.content, self.address, method, path)

@@ -251,7 +251,7 @@ def _print_ready(cluster: LocalCluster, data: Path, commands: str) -> None:
         print(f"  clients     need these settings ({path}):\n\n{path.read_text()}")
 
 
-@app.command("run", context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False})
+@app.command("run", context_settings={"allow_interspersed_args": False})
 def run(
     command: Annotated[list[str], typer.Argument(metavar="COMMAND", help="The command and its arguments.")],
     nodes: Annotated[int, typer.Option("--nodes", "-n", min=1, max=99, help="Number of nodes.")] = 1,

@@ -112,6 +112,9 @@ def test_queue_keeps_its_settings_and_does_not_repeat_finished_jobs(mirror, sour
     mirror.wait_until_synced()
     with connected(target) as client:
         assert share_offsets(client, name)[name, 0].start == 5
+    code, said = mirror.run("verify")
+    assert code == 3
+    assert f"the cluster of the copy has no topic dlq.{name}" in said
 
 
 def test_finished_jobs_after_an_unfinished_one_are_named(mirror, source):
