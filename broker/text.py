@@ -1,4 +1,4 @@
-"""Text for people: escapes names and messages so that they are safe to print, and formats counts and sizes.
+"""Text for people: escapes names so that they are safe to print, formats counts and sizes, and finds encodings.
 
 Clients choose the names of groups, topics and clients, and servers the texts of their errors. Such text can contain
 escape sequences that change a terminal, line breaks that look like another row of a table, and invisible marks that
@@ -6,6 +6,17 @@ reverse what follows.
 """
 
 from __future__ import annotations
+
+import codecs
+
+# The mark of UTF-32 comes first, because it begins with that of UTF-16.
+_MARKS = {
+    codecs.BOM_UTF32_LE: "utf-32-le",
+    codecs.BOM_UTF32_BE: "utf-32-be",
+    codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+}
 
 
 def plain_text(text: str) -> str:
@@ -30,3 +41,8 @@ def size_text(size_bytes: int) -> str:
         if size < 999.5 or unit == "TB":
             break
     return f"{size:.1f} {unit}" if size < 10 else f"{size:,.0f} {unit}"
+
+
+def marked_encoding(data: bytes) -> tuple[str, bytes]:
+    """The encoding that the first bytes name, and its byte order mark. UTF-8 without a mark."""
+    return next(((encoding, mark) for mark, encoding in _MARKS.items() if data.startswith(mark)), ("utf-8", b""))

@@ -7,8 +7,9 @@ the leader confirms or refuses it without appending it again.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from functools import partial
+from typing import Protocol
 
 from millstream.broker.client.client import Client
 from millstream.broker.client.consumer import Progress, consume
@@ -21,6 +22,8 @@ from millstream.protocol.messages.produce import ACKS_ALL, ProduceResponse
 from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, BatchHeader, Record, build_batch
 
 BATCH_BYTES_MAX = 1024 * 1024
+# Further partitions wait for the next request when the batches have this size together.
+IN_FLIGHT_BYTES_MAX = 4 * BATCH_BYTES_MAX
 # The fraction of a batch's size limit that records may fill. The rest is a margin for the batch header, and for growth
 # of the batch if the broker compresses it.
 BATCH_FILL = 0.9
@@ -32,23 +35,34 @@ _OTHER_SEQUENCE = (ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, ErrorCode.DUPLICATE_S
 Counts = dict[int, int]
 
 
+class RecordList(Protocol):
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, index: int, /) -> Record: ...
+
+
 def write_once(
     client: Client,
     topic: str,
     producer_id: int,
-    records: Mapping[int, Sequence[Record]],
+    records: Mapping[int, RecordList],
     written: Mapping[int, int],
     message_bytes_max: int,
 ) -> bool:
     """Write the records of each partition that are not written yet. Returns whether any were sent.
 
     `written` says how many records of each partition to skip, because they are already in the log. Each leader gets one
-    request at a time for all its partitions, with up to a megabyte per partition."""
+    request at a time for several partitions, with up to a megabyte per partition."""
     counts = {index: written.get(index, 0) for index in records}
     batch_bytes = int(min(message_bytes_max, BATCH_BYTES_MAX) * BATCH_FILL) - RECORD_BATCH_HEADER_SIZE
     has_sent = False
     while unfinished := [index for index, count in counts.items() if count < len(records[index])]:
-        batches = {index: next_batch(records[index], counts[index], batch_bytes) for index in unfinished}
+        batches, size_bytes = {}, 0
+        for index in unfinished:
+            batches[index] = next_batch(records[index], counts[index], batch_bytes)
+            size_bytes += sum(map(size_of, batches[index]))
+            if size_bytes >= IN_FLIGHT_BYTES_MAX:
+                break
         client.retry(partial(_send, client, topic, producer_id, batches, counts))
         has_sent = True
     return has_sent
@@ -60,7 +74,7 @@ def size_of(record: Record) -> int:
     return len(record.key or b"") + len(record.value or b"") + headers + RECORD_OVERHEAD_BYTES
 
 
-def next_batch(records: Sequence[Record], start: int, bytes_max: int) -> list[Record]:
+def next_batch(records: RecordList, start: int, bytes_max: int) -> list[Record]:
     """The records from index `start` on that fit in `bytes_max`, but at least one record.
 
     The result has copies with the offsets 0, 1, 2 and so on, as a new batch needs them."""

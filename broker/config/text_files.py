@@ -15,11 +15,11 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
+from millstream.broker.text import marked_encoding
+
 # The size limit of a file, far more than a configuration needs. If a user names the wrong file, such as a large log
 # file, it is refused and does not fill the memory.
 FILE_BYTES_MAX = 16 * 1024 * 1024
-
-_MARKS = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 
 
 class TextFileError(ValueError):
@@ -66,11 +66,6 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
         repeated = next(name for name, count in Counter(name for name, _ in pairs).items() if count > 1)
         raise ValueError(f'an object has "{repeated}" twice')
     return fields
-
-
-def marked_encoding(data: bytes) -> tuple[str, bytes]:
-    """The encoding that the first bytes name, and its byte order mark. UTF-8 without a mark."""
-    return next(((encoding, mark) for mark, encoding in _MARKS.items() if data.startswith(mark)), ("utf-8", b""))
 
 
 def _first_error(data: bytes) -> int:

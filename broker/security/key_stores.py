@@ -21,8 +21,8 @@ import re
 import struct
 from dataclasses import dataclass, field
 
-from millstream.broker.config.text_files import marked_encoding
 from millstream.broker.security.der import read_element
+from millstream.broker.text import marked_encoding
 
 _JKS_MAGIC = 0xFEEDFEED
 _DER_SEQUENCE = 0x30

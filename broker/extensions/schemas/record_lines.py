@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from millstream.broker.client.exact_json import read_number
+from millstream.broker.client.line_files import ONE_LINE_EACH
 from millstream.broker.client.producer import InvalidRecord
 from millstream.broker.config.text_files import parse_json
 from millstream.broker.extensions.schemas.value_framing import Side, framed, schema_header, with_schema_header
@@ -23,9 +24,6 @@ if TYPE_CHECKING:
 INTEGER_MAX = 2**63 - 1
 FIELDS = {"key", "key_base64", "value", "value_base64", "headers", "partition", "timestamp", "offset"}
 HEADER_FIELDS = {"key", "value", "value_base64"}
-ONE_LINE_EACH = (
-    "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
-)
 
 
 class InputFormat(StrEnum):

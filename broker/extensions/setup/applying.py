@@ -30,7 +30,7 @@ def plan_setup(setup: Setup, bootstrap: Bootstrap, *, registry: str | None = Non
     """What `apply_setup` would do. It raises the same errors, and changes nothing."""
     with closing(Client(bootstrap)) as client:
         plan = _comparison(setup, client, _registry(setup, client, registry), partial(is_password, client))()
-    return Outcome([step.change for step in plan.steps], plan.conflicts, plan.notes)
+    return Outcome([step.change for step in plan.steps], plan.conflicts, plan.notes, plan.warnings)
 
 
 def apply_setup(
@@ -61,7 +61,7 @@ def apply_with(
     """`apply_setup` for a caller that has its own clients, and its own way to compare passwords."""
     compare = _comparison(setup, client, registry, matches)
     plan = compare()
-    outcome = Outcome(notes=plan.notes)
+    outcome = Outcome(notes=plan.notes, warnings=plan.warnings)
     tried: set[Change] = set()
 
     def make(steps: list[Step]) -> None:

@@ -16,6 +16,7 @@ digest. Brokers count their own ids from 0, and never reach these.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
@@ -26,7 +27,13 @@ from millstream.broker.client.resumable_producer import counts_in_log, counts_of
 from millstream.broker.extensions.schemas.record_lines import Encoders
 from millstream.broker.extensions.setup.description import RecordsFile, Topic
 from millstream.broker.extensions.setup.plan import Change, Plan
-from millstream.broker.extensions.setup.record_files import FileRecords, is_compacted, message_bytes_max, read_records
+from millstream.broker.extensions.setup.record_files import (
+    FileSummary,
+    PackedRecords,
+    is_compacted,
+    message_bytes_max,
+    read_records,
+)
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import TopicState, wait_for_topics
 from millstream.broker.text import count_text
@@ -38,46 +45,51 @@ _DIGEST_BITS = 32
 class FirstRecords:
     """Plans and writes the records with which a set-up fills new topics.
 
-    A parsed file is cached. It is read again only if the topic's partition count or schemas have changed."""
+    The summary of a file is cached until the topic's partition count or schemas change. Its records are only in memory
+    while they are written."""
 
     def __init__(self, client: Client, subjects: Subjects) -> None:
         self._client = client
         self._subjects = subjects
-        self._files: dict[str, tuple[object, FileRecords]] = {}
+        self._files: dict[str, tuple[object, FileSummary]] = {}
 
     def plan(self, plan: Plan, topic: Topic, state: TopicState) -> None:
         if topic.records is None:
             return
-        records = self._read(topic.name, topic.records, state.partitions)
+        records = self._read(topic.name, topic.records, state)
         written = self._written(plan, topic, records, state)
         missing = 0 if written is None else records.count - sum(written.values())
+        if records.warning:
+            plan.warnings.append(records.warning)
         if missing:
-            records.check(state.settings)
+            records.check()
             rest = "" if missing == records.count else "the last "
             change = Change("write", "records", topic.name, f"{rest}{count_text(missing, 'record')} of {records.path}")
             plan.add(change, partial(self._write, topic, topic.records, state))
 
-    def _read(self, topic: str, file: RecordsFile, partitions: int) -> FileRecords:
+    def _read(
+        self, topic: str, file: RecordsFile, state: TopicState, into: defaultdict[int, PackedRecords] | None = None
+    ) -> FileSummary:
         subjects = (f"{topic}-key", f"{topic}-value")
-        purpose = (partitions, *map(self._subjects.id_of, subjects))
-        if topic not in self._files or self._files[topic][0] != purpose:
-            self._files[topic] = (
-                purpose,
-                read_records(file, Encoders(*map(self._subjects.encoder, subjects)), partitions),
-            )
+        purpose = (state.partitions, *map(self._subjects.id_of, subjects))
+        if into is not None or topic not in self._files or self._files[topic][0] != purpose:
+            encoders = Encoders(*map(self._subjects.encoder, subjects))
+            self._files[topic] = (purpose, read_records(file, encoders, state.partitions, state.settings, into))
         return self._files[topic][1]
 
     def _write(self, topic: Topic, file: RecordsFile, state: TopicState) -> bool:
         wait_for_topics(self._client, [topic])
         partitions = len(self._client.partitions(topic.name))
-        records = self._read(topic.name, file, partitions)
-        written = self._written(Plan(), topic, records, replace(state, present_partitions=partitions))
+        state = replace(state, present_partitions=partitions, partitions=partitions)
+        by_partition: defaultdict[int, PackedRecords] = defaultdict(PackedRecords)
+        records = self._read(topic.name, file, state, by_partition)
+        written = self._written(Plan(), topic, records, state)
         if written is None:
             return False
         bytes_max = message_bytes_max(state.settings)
-        return write_once(self._client, topic.name, _producer_id(records), records.by_partition, written, bytes_max)
+        return write_once(self._client, topic.name, _producer_id(records), by_partition, written, bytes_max)
 
-    def _written(self, plan: Plan, topic: Topic, records: FileRecords, state: TopicState) -> Mapping[int, int] | None:
+    def _written(self, plan: Plan, topic: Topic, records: FileSummary, state: TopicState) -> Mapping[int, int] | None:
         """How many of the file's records each partition has already got. None if the topic began with other records."""
         assert topic.records is not None
         client, name, producer_id = self._client, topic.name, _producer_id(records)
@@ -86,7 +98,7 @@ class FirstRecords:
         used = [index for index, end in ends.items() if end]
         if not used:
             return {}
-        wanted = {index: len(each) for index, each in records.by_partition.items()}
+        wanted = records.counts
         counts = counts_of_leaders(client, name, used)
         starts = {index: start for (_, index), start in first_offsets(client, [(name, i) for i in used]).items()}
         # The partitions in which retention or compaction may have deleted the file's records. If such a partition has
@@ -132,7 +144,7 @@ def _explain(plan: Plan, topic: str, file: RecordsFile, other_count: int, ends: 
         plan.notes.append(f"Topic {topic} has had records before, so those of {file.path} are not written")
 
 
-def _producer_id(records: FileRecords) -> int:
+def _producer_id(records: FileSummary) -> int:
     return CHOSEN_PRODUCER_ID_MIN | records.count << _DIGEST_BITS | int.from_bytes(records.digest[: _DIGEST_BITS // 8])
 
 

@@ -22,7 +22,7 @@ from millstream.broker.extensions.setup import Setup, SetupError, read_setup, to
 from millstream.broker.extensions.setup.description import Group, Place, Quota, Setting, Subject, Topic
 from millstream.broker.extensions.setup.plan import Plan
 from millstream.broker.extensions.setup.reader import PARTITIONS_MAX
-from millstream.broker.extensions.setup.record_files import read_records
+from millstream.broker.extensions.setup.record_files import check_lines, read_records
 from millstream.broker.extensions.setup.subjects import Subjects
 from millstream.broker.extensions.setup.topics import check_collisions
 from millstream.broker.metadata import MetadataImage, topic_name_problem
@@ -150,12 +150,11 @@ def _check_records(topic: Topic, in_force: BrokerConfig | None, subjects: Subjec
     encoders = Encoders(subjects.encoder(f"{topic.name}-key"), subjects.encoder(f"{topic.name}-value"))
     settings = {name: setting.value for name, setting in topic.settings.items()}
     if in_force is None:
-        read_records(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
+        check_lines(topic.records, encoders, topic.partitions.number if topic.partitions else PARTITIONS_MAX)
         return
-    records = read_records(
-        topic.records, encoders, topic.partitions.number if topic.partitions else in_force.num_partitions
-    )
-    records.check({name: str(value) for name, value in effective_topic_configs(in_force, settings).items()})
+    partitions = topic.partitions.number if topic.partitions else in_force.num_partitions
+    effective = {name: str(value) for name, value in effective_topic_configs(in_force, settings).items()}
+    read_records(topic.records, encoders, partitions, effective).check()
 
 
 class _EmptyRegistry(RegistryClient):

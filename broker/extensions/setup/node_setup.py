@@ -203,6 +203,8 @@ class NodeSetup:
             outcome = apply_with(setup, client, self._registry, on_change=self._log, matches=self._is_password)
         for conflict in outcome.conflicts:
             logger.warning("the set-up differs from the cluster: %s", conflict)
+        for warning in outcome.warnings:
+            logger.warning("set-up: %s", warning)
         for note in outcome.notes:
             logger.info("set-up: %s", note)
 

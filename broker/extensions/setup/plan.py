@@ -45,11 +45,13 @@ class Outcome:
 
     `conflicts` name what the file asks for and no change can reach, such as fewer partitions.
 
-    `notes` are for people, and mean no failure: for example that a password could not be compared."""
+    `notes` are for people, and mean no failure: for example that a password could not be compared.
+    `warnings` are notes that need attention."""
 
     changes: list[Change] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +72,7 @@ class Plan:
     steps: list[Step] = field(default_factory=list)
     conflicts: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
 
     def add(self, change: Change, make: Callable[[], bool | None]) -> None:
         self.steps.append(Step(change, make))

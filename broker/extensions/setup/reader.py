@@ -12,6 +12,7 @@ from itertools import product
 from millstream.broker.client.acls import CONSUMER_OPERATIONS, PRODUCER_OPERATIONS, acls_for
 from millstream.broker.client.quotas import ENTITY_TYPES, Entity, comparable
 from millstream.broker.config.text_files import TextFileError, read_text_file
+from millstream.broker.extensions.acl_mistakes import host_mistake, looks_like_pattern, name_mistake, principal_mistake
 from millstream.broker.extensions.schemas.record_lines import InputFormat
 from millstream.broker.extensions.setup.description import (
     Count,
@@ -38,7 +39,6 @@ from millstream.broker.security import (
     PatternType,
     QuotaKey,
     Resource,
-    host_problem,
     word_of,
 )
 
@@ -65,6 +65,8 @@ _SCHEMA_TYPES = ("avro", "json", "protobuf")
 _TYPE_OF_SUFFIX = {".avsc": "avro", ".avro": "avro", ".proto": "protobuf"}
 _LEVELS = ("none", *(level + suffix for level in ("backward", "forward", "full") for suffix in ("", "_transitive")))
 _VARIABLE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
+# ${NAME}, Kubernetes' $(NAME), or $NAME. Names such as $Default and Outer$INNER are none of these.
+_MEANT_AS_VARIABLE = re.compile(r"\$[{(]|(?<![A-Za-z0-9])\$[A-Z_][A-Z0-9_]+\b")
 _RESOURCES = {"topics": Resource.TOPIC, "groups": Resource.GROUP, "transactional_ids": Resource.TRANSACTIONAL_ID}
 _ROLES = {"producer": PRODUCER_OPERATIONS, "consumer": CONSUMER_OPERATIONS}
 _OPERATIONS = {word_of(each): each for each in Operation}
@@ -90,17 +92,23 @@ def read_setup(path: str | os.PathLike[str], environment: Mapping[str, str] = os
 
 def _named(section: Node) -> Iterator[Node]:
     for name, node in section.entries().items():
-        _check_length(name, node)
+        _check_name(name, node)
         yield node
 
 
-def _check_length(name: str, node: Node) -> None:
+def _check_name(name: str, node: Node) -> None:
     if not 0 < len(name.encode()) <= NAME_BYTES_MAX:
         raise node.mistake(f"a name must have 1 to {NAME_BYTES_MAX:,} bytes")
+    _refuse_variables(name, node)
+
+
+def _refuse_variables(text: str, node: Node) -> None:
+    if _MEANT_AS_VARIABLE.search(text):
+        raise node.mistake("only a password can come from an environment variable: write this name or value itself")
 
 
 def _name(node: Node) -> str:
-    _check_length(node.text(), node)
+    _check_name(node.text(), node)
     return node.text()
 
 
@@ -163,6 +171,7 @@ def _settings(node: Node | None) -> dict[str, Setting]:
     for entry in _named(node) if node else ():
         items = entry.value if isinstance(entry.value, list) else [entry]
         settings[entry.name] = Setting(entry.place, ",".join(item.text() for item in items))
+        _refuse_variables(settings[entry.name].value, entry)
     return settings
 
 
@@ -273,17 +282,18 @@ def _acls_of_entry(node: Node) -> Iterator[Acl]:
     if "operations" not in given:
         raise node.mistake("an entry of acls needs `operations`, such as producer, consumer, read or all")
     effect = AclEffect.ALLOW if "allow" in given else AclEffect.DENY
-    principals = [_principal(each) for each in given[word_of(effect)].one_or_more()]
+    principals = [_principal(each, effect) for each in given[word_of(effect)].one_or_more()]
     hosts = [_host(each) for each in given["hosts"].one_or_more()] if "hosts" in given else ["*"]
     words = {each.word([*_ROLES, *_OPERATIONS]): None for each in given["operations"].one_or_more()}
-    pattern = given["pattern"].word(("literal", "prefixed")) if "pattern" in given else "literal"
+    pattern = PatternType[given["pattern"].word(("literal", "prefixed")).upper() if "pattern" in given else "LITERAL"]
     for resource, name, named in _resources(node, given):
+        _check_resource(named, resource, pattern, effect)
         operations = [_OPERATIONS[word] for word in words if word in _OPERATIONS]
         operations += [each for word in words if word in _ROLES for each in _ROLES[word].get(resource, ())]
         if not operations:
             raise named.mistake(f"a {' or '.join(words)} needs no permission for {named.name}: name the operations")
         for subject in product([effect], principals, hosts):
-            yield from acls_for([subject], [(resource, name)], operations, PatternType[pattern.upper()])
+            yield from acls_for([subject], [(resource, name)], operations, pattern)
 
 
 def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, str, Node]]:
@@ -300,21 +310,32 @@ def _resources(entry: Node, given: Mapping[str, Node]) -> list[tuple[Resource, s
     return resources
 
 
-def _principal(node: Node) -> str:
+def _check_resource(node: Node, resource: Resource, pattern: PatternType, effect: AclEffect) -> None:
+    name = node.text()
+    if "," in name and not node.is_quoted:
+        raise node.mistake(f"write several names in brackets, as [{name}], and one with a comma in quotation marks")
+    if mistake := name_mistake(resource, pattern, name, effect):
+        raise node.mistake(mistake)
+    if looks_like_pattern(name) and not node.is_quoted:
+        raise node.mistake(f"the * in {name} is no wildcard: use `pattern: prefixed`, or quotation marks for this name")
+
+
+def _principal(node: Node, effect: AclEffect) -> str:
     if isinstance(node.value, dict):
         raise node.mistake("write a principal without a space after the colon, such as User:alice")
     text = _name(node)
-    kind, separator, name = text.partition(":")
-    if not separator:
+    if ":" not in text:
         raise node.mistake(f"{text} is not a principal; did you mean User:{text}?")
-    if not kind or not name or (kind.lower() == "user" and kind != "User"):
-        raise node.mistake(f"{text} is not a principal; did you mean User:{name or 'NAME'}?")
+    if "," in text and "=" not in text and not node.is_quoted:
+        raise node.mistake("write several principals in brackets, as [User:alice, User:bob]")
+    if mistake := principal_mistake(text, effect):
+        raise node.mistake(mistake)
     return text
 
 
 def _host(node: Node) -> str:
-    if problem := host_problem(_name(node)):
-        raise node.mistake(problem)
+    if mistake := host_mistake(_name(node)):
+        raise node.mistake(mistake)
     return node.text()
 
 
@@ -322,7 +343,7 @@ def _quotas(section: Node) -> Iterator[Quota]:
     places: dict[Entity, Place] = {}
     for node in section.items():
         given = node.fields((*_ENTITY_KEYS, *QuotaKey), _OTHER_NAMES)
-        names = {kind: _name(given[key]) for key, kind in _ENTITY_KEYS.items() if key in given}
+        names = {kind: _entity_name(given[key]) for key, kind in _ENTITY_KEYS.items() if key in given}
         entity = frozenset((kind, None if name == DEFAULT_ENTITY else name) for kind, name in names.items())
         values = {key: _rate(entry) for key, entry in given.items() if key not in _ENTITY_KEYS}
         if not entity or not values:
@@ -330,6 +351,15 @@ def _quotas(section: Node) -> Iterator[Quota]:
         if (first := places.setdefault(comparable(entity), node.place)) is not node.place:
             raise node.mistake(f"line {first.line} already has the quotas for these clients")
         yield Quota(node.place, entity, values)
+
+
+def _entity_name(node: Node) -> str:
+    name = _name(node)
+    if name == "*":
+        raise node.mistake(f"* is no wildcard in a quota: write {DEFAULT_ENTITY}")
+    if node.name == "user" and name.startswith("User:"):
+        raise node.mistake(f"a quota needs the name of a user; did you mean {name.removeprefix('User:')}?")
+    return name
 
 
 def _rate(node: Node) -> float:

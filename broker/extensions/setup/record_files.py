@@ -3,56 +3,100 @@
 from __future__ import annotations
 
 import hashlib
+import marshal
+import re
 import time
+from array import array
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.line_files import ONE_LINE_EACH, InvalidLine, read_numbered_lines
 from millstream.broker.client.producer import BATCH_BYTES, InvalidRecord
 from millstream.broker.client.resumable_producer import size_of
-from millstream.broker.extensions.schemas.line_files import read_lines
 from millstream.broker.extensions.schemas.record_lines import Encoders, InputRecord, line_parser
 from millstream.broker.extensions.setup.description import Place, RecordsFile, SetupError
 from millstream.broker.extensions.setup.subjects import NO_ID
 from millstream.protocol.partitioner import partition_of
 from millstream.protocol.records import Record, build_batch
 
-# The limits of a records file. It is read into memory as a whole, so that every line is checked before any is written.
+# The limits of a records file. A run that writes the records has all of them in memory, so that they fit their digest
+# even if the file changes meanwhile.
 FILE_BYTES_MAX = 64 * 1024 * 1024
 RECORDS_MAX = 1_000_000
 MESSAGE_BYTES_DEFAULT = 1024 * 1024
+# A record gets a warning if its timestamp has used up this part of the topic's retention.
+RETENTION_USED_MAX = 0.9
+_LIST_OF_OBJECTS = re.compile(rb"\s*\[\s*\{.*\}\s*,\s*\{")
 
 Settings = Mapping[str, str | None]
 
 
 @dataclass(frozen=True, slots=True)
-class FileRecords:
-    """The records of a file, by the partition that they go to.
+class FileSummary:
+    """What a plan must know about the records of a file.
 
-    A record's `offset` holds its line number in the file. `digest` is a hash of the lines and their partitions."""
+    `counts` has their number for each partition. `digest` is a hash of the lines and their partitions.
+    `refusal` is for the first record that the topic would refuse, and `warning` for the first one that it would not
+    keep."""
 
     path: str
-    by_partition: Mapping[int, list[Record]]
+    counts: Mapping[int, int]
     digest: bytes
+    refusal: SetupError | None
+    warning: str
 
     @property
     def count(self) -> int:
-        return sum(map(len, self.by_partition.values()))
+        return sum(self.counts.values())
 
-    def check(self, settings: Settings) -> None:
-        """Raises SetupError for a record that a topic with these settings would refuse."""
-        needs_keys, bytes_max, times = is_compacted(settings), message_bytes_max(settings), _allowed_times(settings)
-        for records in self.by_partition.values():
-            for record in records:
-                if needs_keys and record.key is None:
-                    problem = "a compacted topic needs keys: set `key_separator`, or `format: json`"
-                elif size_of(record) > bytes_max // 2 and _batch_size(record) > bytes_max:
-                    problem = f"the record is larger than the topic's max.message.bytes={bytes_max}"
-                elif record.timestamp not in times:
-                    problem = "the timestamp is outside message.timestamp.before.max.ms or .after.max.ms of the topic"
-                else:
-                    continue
-                raise SetupError(Place(self.path, record.offset), problem)
+    def check(self) -> None:
+        """Raises SetupError for a record that the topic would refuse."""
+        if self.refusal is not None:
+            raise self.refusal
+
+
+class PackedRecords:
+    """A list of records in one buffer. As objects, small records would take five times as much memory."""
+
+    def __init__(self) -> None:
+        self._data = bytearray()
+        self._positions = array("Q", [0])
+
+    def append(self, record: Record) -> None:
+        self._data += marshal.dumps((record.timestamp, record.key, record.value, record.headers))
+        self._positions.append(len(self._data))
+
+    def __len__(self) -> int:
+        return len(self._positions) - 1
+
+    def __getitem__(self, index: int) -> Record:
+        return Record(index, *marshal.loads(self._data[self._positions[index] : self._positions[index + 1]]))
+
+
+class _TopicRules:
+    """Which records a topic with these settings accepts and keeps."""
+
+    def __init__(self, settings: Settings, now_ms: int) -> None:
+        self._needs_keys, self._bytes_max = is_compacted(settings), message_bytes_max(settings)
+        self._times, self.kept_from_ms = range(2**63), 0
+        if (settings.get("message.timestamp.type") or "").strip() == "LogAppendTime":
+            return
+        before, after = (int(settings.get(f"message.timestamp.{side}.max.ms") or 2**63) for side in ("before", "after"))
+        self._times = range(max(0, now_ms - before), now_ms + after + 1)
+        retention_ms = int(settings.get("retention.ms") or -1)
+        if retention_ms >= 0 and "delete" in (settings.get("cleanup.policy", "delete") or ""):
+            self.kept_from_ms = now_ms - int(retention_ms * RETENTION_USED_MAX)
+
+    def problem(self, record: Record) -> str | None:
+        if self._needs_keys and record.key is None:
+            return "a compacted topic needs keys: set `key_separator`, or `format: json`"
+        if size_of(record) > self._bytes_max // 2 and len(build_batch([record])) > self._bytes_max:
+            return f"the record is larger than the topic's max.message.bytes={self._bytes_max}"
+        if record.timestamp not in self._times:
+            return "the timestamp is outside message.timestamp.before.max.ms or .after.max.ms of the topic"
+        return None
 
 
 def is_compacted(settings: Settings) -> bool:
@@ -63,59 +107,70 @@ def message_bytes_max(settings: Settings) -> int:
     return int(settings.get("max.message.bytes") or MESSAGE_BYTES_DEFAULT)
 
 
-def _batch_size(record: Record) -> int:
-    return len(build_batch([Record(0, record.timestamp, record.key, record.value, record.headers)]))
+def read_records(
+    file: RecordsFile,
+    encoders: Encoders,
+    partitions: int,
+    settings: Settings,
+    into: defaultdict[int, PackedRecords] | None = None,
+) -> FileSummary:
+    """Read a file for a topic with these partitions and settings. Only `into` keeps its records.
 
-
-def _allowed_times(settings: Settings) -> range:
-    if (settings.get("message.timestamp.type") or "").strip() == "LogAppendTime":
-        return range(2**63)
-    before, after = (int(settings.get(f"message.timestamp.{side}.max.ms") or 2**63) for side in ("before", "after"))
-    return range(max(0, _now_ms() - before), _now_ms() + after + 1)
-
-
-def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
-
-
-def read_records(file: RecordsFile, encoders: Encoders, partitions: int) -> FileRecords:
-    """Records go to the partitions that `millstream produce` would choose. Raises SetupError."""
-    by_partition: dict[int, list[Record]] = {}
+    They go to the partitions that `millstream produce` would choose. Raises SetupError."""
+    counts: Counter[int] = Counter()
     digest = hashlib.sha256()
-    now_ms, size_bytes = _now_ms(), 0
-    for count, (number, line, given) in enumerate(_parsed(file, encoders)):
-        if count >= RECORDS_MAX:
-            raise SetupError(file.place, f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
+    now_ms, size_bytes = time.time_ns() // 1_000_000, 0
+    rules, refusal, warning = _TopicRules(settings, now_ms), None, ""
+    for number, line, given in _parsed(file, encoders, partitions):
         partition = given.partition
         if partition is None:
             partition = (
                 size_bytes // BATCH_BYTES % partitions if given.key is None else partition_of(given.key, partitions)
             )
-        elif not 0 <= partition < partitions:
-            raise SetupError(Place(file.path, number), f"the topic has no partition {partition}")
         timestamp = now_ms if given.timestamp is None else given.timestamp
-        record = Record(number, timestamp, given.key, given.value, list(given.headers))
-        by_partition.setdefault(partition, []).append(record)
+        record = Record(0, timestamp, given.key, given.value, list(given.headers))
+        if refusal is None and (problem := rules.problem(record)):
+            refusal = SetupError(Place(file.path, number), problem)
+        if not warning and timestamp < rules.kept_from_ms:
+            warning = (
+                f"{Place(file.path, number)}: the timestamp is so old that retention deletes the record, and it is "
+                "written only once. Set `retention.ms: -1` for the topic, or remove the timestamps. If records are "
+                "already missing, delete the topic, too"
+            )
+        if into is not None:
+            into[partition].append(record)
+        counts[partition] += 1
         digest.update(b"%d %b\n" % (partition, line))
         size_bytes += len(line)
-    return FileRecords(file.path, by_partition, digest.digest())
+    return FileSummary(file.path, counts, digest.digest(), refusal, warning)
 
 
-def _parsed(file: RecordsFile, encoders: Encoders) -> Iterator[tuple[int, bytes, InputRecord]]:
+def check_lines(file: RecordsFile, encoders: Encoders, partitions: int) -> None:
+    """Raises SetupError for a line that no topic with so many partitions accepts."""
+    for _ in _parsed(file, encoders, partitions):
+        pass
+
+
+def _parsed(file: RecordsFile, encoders: Encoders, partitions: int) -> Iterator[tuple[int, bytes, InputRecord]]:
     """Yield (line number, line, record) for each record of the file."""
     parse = line_parser(file.format, key_separator=file.key_separator, tombstones=False, encoders=encoders)
-    number, size_bytes = 1, 0
+    number, line, count, size_bytes = 0, b"", 0, 0
     try:
-        for lines, _ in read_lines(file.path, lambda: FILE_BYTES_MAX):
-            for line in lines:
-                size_bytes += len(line) + 1
-                if size_bytes > FILE_BYTES_MAX:
-                    raise ClientError(
-                        f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`"
-                    )
-                if (record := parse(line)) is not None:
-                    yield number, line, record
-                number += 1
+        for number, line in read_numbered_lines(file.path, FILE_BYTES_MAX):
+            size_bytes += len(line) + 1
+            if size_bytes > FILE_BYTES_MAX:
+                raise ClientError(f"{file.path} is larger than {FILE_BYTES_MAX >> 20} MiB: use `millstream produce`")
+            if (record := parse(line)) is None:
+                continue
+            if (count := count + 1) > RECORDS_MAX:
+                raise ClientError(f"{file.path} has more than {RECORDS_MAX:,} records: use `millstream produce`")
+            if record.partition is not None and not 0 <= record.partition < partitions:
+                raise InvalidRecord(f"the topic has no partition {record.partition}")
+            yield number, line, record
+        if count == 1 and encoders.value is None and file.path.endswith(".json") and _LIST_OF_OBJECTS.match(line):
+            raise InvalidRecord(f"{ONE_LINE_EACH}. If the whole list is one record, name the file .jsonl")
+    except InvalidLine as error:
+        raise SetupError(Place(file.path, error.number), str(error)) from None
     except InvalidRecord as error:
         raise SetupError(Place(file.path, number), str(error).replace(f"schema {NO_ID}:", "schema:")) from None
     except ClientError as error:

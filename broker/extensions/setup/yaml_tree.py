@@ -46,6 +46,7 @@ class Node:
     name: str
     value: str | list[Node] | dict[str, Node] | None
     size: int = VALUE_SIZE
+    is_quoted: bool = False
 
     def mistake(self, sentence: str) -> SetupError:
         return SetupError(self.place, sentence)
@@ -204,7 +205,7 @@ class _Builder:
         else:
             value = self._mapping(name, depth + 1)
         self._grow(VALUE_SIZE, place)
-        node = Node(place, name, value, self._size - size_before)
+        node = Node(place, name, value, self._size - size_before, getattr(event, "style", None) in ("'", '"'))
         if event.anchor:
             self._anchors[event.anchor] = node
         return node
@@ -220,11 +221,7 @@ class _Builder:
     def _mapping(self, name: str, depth: int) -> dict[str, Node]:
         entries: dict[str, Node] = {}
         for event in self._until("MappingEnd"):
-            place = self._place(event)
-            if _kind(event) != "Scalar" or not event.value:
-                raise SetupError(place, "a name must be a text: if it begins with one of * [ { :, quote it")
-            key: str = event.value
-            self._grow(len(key), place)
+            place, key = self._place(event), self._key(event, name)
             if key in entries:
                 shown = "this key" if name == "password" else key
                 raise SetupError(place, f"{shown} is given twice, also in line {entries[key].place.line}")
@@ -233,6 +230,17 @@ class _Builder:
             for merged in entries.pop(_MERGE).one_or_more():
                 entries |= {key: node for key, node in merged.entries().items() if key not in entries}
         return entries
+
+    def _key(self, event: Any, name: str) -> str:
+        place = self._place(event)
+        key = self._alias(event, name).value if _kind(event) == "Alias" else getattr(event, "value", None)
+        if not isinstance(key, str) or not key:
+            raise SetupError(place, "a name must be a text: if it begins with one of * [ { :, quote it")
+        if _kind(event) == "Scalar":
+            self._grow(len(key), place)
+            if event.anchor:
+                self._anchors[event.anchor] = Node(place, name, key, VALUE_SIZE + len(key), bool(event.style))
+        return key
 
     def _until(self, end: str) -> Iterator[Any]:
         while _kind(event := next(self._events)) != end:

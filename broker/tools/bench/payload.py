@@ -19,6 +19,8 @@ import struct
 from dataclasses import dataclass
 from functools import lru_cache
 
+from millstream.broker.client.errors import ClientError
+from millstream.broker.client.line_files import InvalidLine, read_numbered_lines
 from millstream.broker.tools.bench.cluster import BenchError
 from millstream.broker.tools.bench.events import EVENT_BYTES, make_event
 from millstream.protocol.records import (
@@ -108,17 +110,22 @@ def read_lines(path: str) -> list[bytes]:
     """The first lines of a file that are not empty, up to LINES_MAX and FILE_BYTES_MAX. Raises BenchError."""
     if os.path.exists(path) and not os.path.isfile(path):
         raise BenchError(f"--payload-file {path} must be a regular file, because each load generator process reads it")
+    lines: list[bytes] = []
+    size_bytes = 0
     try:
-        with open(path, "rb") as file:
-            content = file.read(FILE_BYTES_MAX + 1)
-    except OSError as error:
-        raise BenchError(f"cannot read --payload-file {path}: {error.strerror or error}") from None
-    if len(content) > FILE_BYTES_MAX:
-        content = content.rpartition(b"\n")[0]
-    lines = [value for line in content.split(b"\n") if (value := line.removesuffix(b"\r"))]
+        for _, line in read_numbered_lines(path, FILE_BYTES_MAX):
+            size_bytes += len(line) + 1
+            if size_bytes > FILE_BYTES_MAX or len(lines) == LINES_MAX:
+                break
+            if line:
+                lines.append(line)
+    except InvalidLine as error:
+        raise BenchError(f"--payload-file {path}, line {error.number}: {error}") from None
+    except ClientError as error:
+        raise BenchError(f"--payload-file: {error}") from None
     if not lines:
         raise BenchError(f"--payload-file {path} has no line of 1 to {FILE_BYTES_MAX:,} bytes at its beginning")
-    return lines[:LINES_MAX]
+    return lines
 
 
 def make_value(pattern: str, size: int, *, seed: int) -> bytes:

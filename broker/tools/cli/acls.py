@@ -20,6 +20,7 @@ from millstream.broker.client.acls import (
 from millstream.broker.client.acls import create_acls as send_create
 from millstream.broker.client.acls import delete_acls as send_delete
 from millstream.broker.client.client import Client
+from millstream.broker.extensions.acl_mistakes import acl_mistake
 from millstream.broker.security import CLUSTER_NAME, AclEffect, Operation, PatternType, Resource, word_of
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json, with_options
@@ -189,6 +190,11 @@ def create_acls(
         if not (operation or producer or consumer):
             wanted = [Operation.ALL]
         acls += acls_for(subjects, [(resource, name)], wanted, PatternType(_PATTERNS[pattern]))
+    if not acls:
+        raise typer.BadParameter("--producer or --consumer needs no permission for this: name a --topic or --operation")
+    for acl in acls:
+        if mistake := acl_mistake(acl):
+            raise typer.BadParameter(mistake)
     send_create(client, acls)
     show_result({"created": len(acls)}, f"Created {counted(len(acls), 'ACL')}.", as_json=as_json)
 

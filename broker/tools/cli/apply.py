@@ -60,8 +60,11 @@ def apply(
             if made:
                 say(f"Stopped after {counted(len(made), 'change')}. The next run makes the others.")
             raise
+    for warning in outcome.warnings:
+        say(f"Warning: {warning}.")
     if as_json:
-        show_json({"dry_run": dry_run, **asdict(outcome)})
+        changes, notes = list(map(asdict, outcome.changes)), outcome.warnings + outcome.notes
+        show_json({"dry_run": dry_run, "changes": changes, "conflicts": outcome.conflicts, "notes": notes})
     else:
         for line in [*outcome.notes, *outcome.conflicts]:
             say(line if line.endswith("?") else f"{line}.")

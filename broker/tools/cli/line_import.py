@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.line_files import Chunk
 from millstream.broker.client.producer import InvalidRecord, Producer, RecordsRefused
 from millstream.broker.extensions.schemas.record_lines import LineParser
 from millstream.broker.tools.cli.interrupts import ended_like_ctrl_c
@@ -27,7 +28,7 @@ class LineImport:
         self._skip = skip
         self._line = 0
 
-    def write(self, chunks: Iterable[tuple[list[bytes], int]], advance: Callable[[int], None]) -> None:
+    def write(self, chunks: Iterable[Chunk], advance: Callable[[int], None]) -> None:
         """Write the lines of each chunk when it arrives. `advance` gets the size of each chunk.
 
         Raises ClientError, which names the line, if a record is invalid or refused.
@@ -37,7 +38,7 @@ class LineImport:
                 for lines, size in chunks:
                     for line in lines:
                         self._line += 1
-                        if self._line > self._skip:
+                        if line is not None and self._line > self._skip:
                             self._add(line)
                     self._producer.flush()
                     advance(size)

@@ -13,8 +13,8 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.configs import describe_configs
 from millstream.broker.client.errors import ClientError
+from millstream.broker.client.line_files import read_lines
 from millstream.broker.client.producer import Producer
-from millstream.broker.extensions.schemas.line_files import read_lines
 from millstream.broker.extensions.schemas.record_lines import NO_SCHEMAS, Encoders, InputFormat, line_parser
 from millstream.broker.tools.cli.line_import import LineImport
 from millstream.broker.tools.cli.options import Json, SchemaRegistry, needing, parse_pairs, with_options
@@ -170,7 +170,8 @@ def produce(
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file and os.path.exists(file) else None
         with progress_bar("Producing", total=size) as advance:
-            lines.write(read_lines(file, lambda: _line_bytes_max(client, topic, compression)), advance)
+            chunks = read_lines(file, lambda: _line_bytes_max(client, topic, compression), keeps_blank=tombstones)
+            lines.write(chunks, advance)
     seconds, count = time.monotonic() - started_s, producer.written_count
     show_result(
         {"topic": topic, "records": count, "bytes": producer.value_bytes, "seconds": seconds},

@@ -15,8 +15,9 @@ import typer
 from millstream.broker.client.client import Client
 from millstream.broker.client.users import ITERATIONS_DEFAULT, Credential, describe_users
 from millstream.broker.client.users import alter_user as send_alter
-from millstream.broker.config.text_files import TextFileError, decode_text, marked_encoding
+from millstream.broker.config.text_files import TextFileError, decode_text
 from millstream.broker.security import ITERATIONS_MAX, ITERATIONS_MIN
+from millstream.broker.text import marked_encoding
 from millstream.broker.tools.cli.kafka_cli_compat import KafkaCommand, KafkaGroup
 from millstream.broker.tools.cli.options import Json
 from millstream.broker.tools.cli.output import say, show_rows

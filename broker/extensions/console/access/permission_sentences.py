@@ -20,7 +20,6 @@ import json
 import re
 from collections.abc import Iterable
 
-from millstream.broker.metadata import topic_name_problem
 from millstream.broker.security import CLUSTER_NAME, Acl, AclEffect, Operation, PatternType, Resource, word_of
 
 EVERYBODY = "everybody"
@@ -146,19 +145,6 @@ def acls_of(sentence: str) -> list[Acl]:
         )
         for operation in _operations(found["verbs"])
     ]
-
-
-def require_possible_topic(acl: Acl) -> None:
-    """Raises ValueError if the ACL names a topic or prefix that no valid topic name can match.
-
-    The console refuses such an ACL as a likely mistake, although Kafka clients can create it."""
-    if acl.resource is not Resource.TOPIC or (acl.name, acl.pattern) == (_WILDCARD, PatternType.LITERAL):
-        return
-    # "." and ".." are invalid as topic names, but valid as prefixes.
-    if acl.pattern is PatternType.PREFIXED and acl.name in (".", ".."):
-        return
-    if problem := topic_name_problem(acl.name):
-        raise ValueError(f'{problem}. Write one name such as orders, a beginning such as orders*, or "every topic"')
 
 
 def _operations(text: str) -> Iterable[Operation]:

@@ -11,12 +11,9 @@ from typing import TypeVar
 
 from millstream.broker.client.acls import EVERYTHING, create_request, describe_request, only
 from millstream.broker.event_loop.slices import Steps
+from millstream.broker.extensions.acl_mistakes import acl_mistake
 from millstream.broker.extensions.console.access.permission_loss import changes_without
-from millstream.broker.extensions.console.access.permission_sentences import (
-    acls_of,
-    require_possible_topic,
-    sentence_of,
-)
+from millstream.broker.extensions.console.access.permission_sentences import acls_of, sentence_of
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.network.http import HttpError
 from millstream.broker.security import (
@@ -144,8 +141,6 @@ async def change_permission(visitor: Visitor, form: Form) -> None:
     If the form also has the fields of an existing ACL, the new ACLs replace that one."""
     try:
         acls = acls_of(form.get("sentence", ""))
-        for acl in acls:
-            require_possible_topic(acl)
     except ValueError as error:
         raise HttpError(HTTPStatus.BAD_REQUEST, str(error)) from None
     replaced = _acl_of(form) if form.get("principal") else None
@@ -155,6 +150,9 @@ async def change_permission(visitor: Visitor, form: Form) -> None:
 
 
 async def _create(visitor: Visitor, acls: Sequence[Acl]) -> None:
+    for acl in acls:
+        if mistake := acl_mistake(acl):
+            raise HttpError(HTTPStatus.BAD_REQUEST, mistake)
     for result in (await visitor.call(create_request(acls))).results:
         check(result)
 

@@ -8,10 +8,10 @@ from itertools import product
 
 import pytest
 
+from millstream.broker.extensions.acl_mistakes import acl_mistake
 from millstream.broker.extensions.console.access.permission_loss import changes_without
 from millstream.broker.extensions.console.access.permission_sentences import (
     acls_of,
-    require_possible_topic,
     sentence_of,
 )
 from millstream.broker.platform.clock import SystemClock
@@ -105,9 +105,6 @@ def test_other_sentences_are_refused_with_what_to_type(sentence: str) -> None:
     [
         ("erin may read topic *.eu", "Write a beginning such as orders*"),
         ("erin may not read group a*b*", "only works at the end of a name"),
-        ('erin may read "*.eu"', "may only use ASCII letters"),
-        ("erin may read orders,payments", "Write one name such as orders"),
-        ("erin may read bücher*", "may only use ASCII letters"),
         ("fred may read groups", 'Write "every group" or "group NAME", or "topic groups"'),
         ("fred may not read everything.", 'Write "every topic"'),
         ("fred may see cluster", 'Write "the cluster"'),
@@ -115,12 +112,12 @@ def test_other_sentences_are_refused_with_what_to_type(sentence: str) -> None:
 )
 def test_sentence_is_refused_when_it_would_not_do_what_it_seems_to(sentence: str, advice: str) -> None:
     with pytest.raises(ValueError, match=re.escape(advice)):
-        require_possible_topic(acl(sentence))
+        acl(sentence)
 
 
 @pytest.mark.parametrize("where", ["topic groups", "groups*", "users", "*", "every topic", ".*", 'group "a *ü"'])
 def test_unusual_name_is_accepted_when_it_can_exist(where: str) -> None:
-    require_possible_topic(acl(f"fred may read {where}"))
+    assert acl_mistake(acl(f"fred may read {where}")) is None
 
 
 def test_permission_is_for_an_address_a_network_or_any_host() -> None:
@@ -160,3 +157,17 @@ def test_deletion_names_what_is_lost_and_what_becomes_possible() -> None:
 def test_deletion_warns_if_a_resource_without_entries_is_open_to_all() -> None:
     [warning] = changes("alice may do everything with orders", opens=True)
     assert warning.startswith("everybody can then read, write to,")
+
+
+@pytest.mark.parametrize(
+    ("sentence", "advice"),
+    [
+        ('erin may read "*.eu"', "may only use ASCII letters"),
+        ("erin may read orders,payments", "Write one name such as orders"),
+        ("erin may read bücher*", "may only use ASCII letters"),
+        ('erin may not read group "*"*', "as a prefix"),
+        ("erin may not read orders from localhost", "matches no client"),
+    ],
+)
+def test_sentence_that_matches_nothing_is_a_mistake(sentence, advice):
+    assert advice in acl_mistake(acl(sentence))

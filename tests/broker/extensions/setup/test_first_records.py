@@ -130,6 +130,23 @@ def test_record_that_the_topic_would_refuse_is_found_before_any_change(apply, br
     assert advice in output.err
 
 
+def test_every_run_warns_of_records_that_retention_deletes(apply, broker, topic):
+    Path("r.json").write_text('{"value": "old", "timestamp": 1600000000000}')
+    text = f"topics:\n  {topic}:\n    records: {{file: r.json, format: json}}"
+
+    for _ in range(2):
+        assert "Warning: r.json, line 1: the timestamp is so old that retention" in apply(broker, text).err
+
+
+def test_records_are_complete_when_partitions_wait_for_a_later_request(apply, broker, topic):
+    large = [f"key{number}:{'x' * 10_000}" for number in range(800)]
+    Path("r.txt").write_text("\n".join(large))
+
+    apply(broker, f"topics:\n  {topic}: {{partitions: 8, records: {{file: r.txt, key_separator: ':'}}}}")
+
+    assert lines(broker, topic) == sorted(large)
+
+
 def race(broker, topic, count):
     """Returns the changes of all runs."""
     Path("s.yaml").write_text(setup_text(topic, 4))

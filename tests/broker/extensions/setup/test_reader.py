@@ -91,6 +91,20 @@ def test_anchors_share_settings(read):
     assert values(setup.topics["b"]) == {"retention.ms": "2000", "segment.ms": "500"}
 
 
+def test_names_can_have_anchors_and_be_aliases(read):
+    setup = read("x-name: &group billing\ntopics:\n  &failed dlq.a:\ngroups:\n  *group : {settings: {queue: *failed}}")
+
+    assert values(setup.groups["billing"]) == {"queue": "dlq.a"}
+
+
+def test_unusual_names_that_can_exist_are_accepted(read):
+    setup = read("acls:\n  - deny: User:CN=*.a,O=b\n    operations: read\n    groups: ['a, b', $Default, '*']")
+
+    assert [(acl.principal, acl.name) for acl in setup.acls] == [
+        ("User:CN=*.a,O=b", name) for name in ("a, b", "$Default", "*")
+    ]
+
+
 def test_files_are_relative_to_the_setup_file(tmp_path):
     (tmp_path / "orders.txt").write_text("a\n")
     (tmp_path / "s.yaml").write_text("topics: {orders: {records: orders.txt}}")
@@ -99,7 +113,24 @@ def test_files_are_relative_to_the_setup_file(tmp_path):
 
 
 ACL = "acls:\n  - topics: a\n    "
+DENY = "acls:\n  - deny: User:a\n    operations: read\n    "
 MISTAKES = [
+    (DENY + "topics: salaries, bonuses", 4, "as [salaries, bonuses]"),
+    (DENY + "groups: a,b", 4, "as [a,b]"),
+    (DENY + "topics: salaries bonuses", 4, "can match no topic"),
+    (DENY + "topics:\n      - a\n      - private.*", 6, "the * in private.* is no wildcard"),
+    (DENY + "transactional_ids: 'pay-*'", 4, "the * in pay-* is no wildcard"),
+    (DENY + "groups: '*'\n    pattern: prefixed", 4, "as a prefix"),
+    (DENY + "topics: a\n    hosts: 10.0.0.*", 5, "matches no client"),
+    (ACL + "deny: User:a, User:b\n    operations: read", 3, "several principals"),
+    (ACL + "deny: User:intern-*\n    operations: read", 3, "name each user"),
+    (ACL + "deny: 'User: a'\n    operations: read", 3, "without a space"),
+    (ACL + "deny: User:$APP_USER\n    operations: read", 3, "only a password"),
+    ("users:\n  ${APP_USER}:\n    password: x", 2, "only a password"),
+    ("groups:\n  app-${STAGE:-dev}:\n", 2, "only a password"),
+    ("groups:\n  a:\n    settings:\n      errors.deadletterqueue.topic.name: dlq.${A}", 4, "only a password"),
+    ("quotas:\n  - {user: '*', producer_byte_rate: 1}", 2, "write <default>"),
+    ("quotas:\n  - {user: 'User:a', producer_byte_rate: 1}", 2, "did you mean a?"),
     ("topic:\n  a:\n", 1, "did you mean topics?"),
     ("Topics:\n  a:\n", 1, "did you mean topics?"),
     ("topics:\n  a:\n    partitons: 3\n", 3, "did you mean partitions?"),
@@ -260,6 +291,22 @@ def test_variable_needs_only_names_and_can_have_two_policies():
     assert topics_from_variable("") == Setup()
     assert summary(topics_from_variable("a;b:2")) == [("a", None, None, {}), ("b", 2, None, {})]
     assert summary(topics_from_variable("a:1:1:compact,delete")) == [("a", 1, 1, {"cleanup.policy": "compact,delete"})]
+
+
+def test_variable_takes_settings_as_options():
+    text = "a:1:1:compact --config=segment.ms=5 --config x=y,b:2:1: --config cleanup.policy=compact,delete,c"
+
+    assert summary(topics_from_variable(text)) == [
+        ("a", 1, 1, {"cleanup.policy": "compact", "segment.ms": "5", "x": "y"}),
+        ("b", 2, 1, {"cleanup.policy": "compact,delete"}),
+        ("c", None, None, {}),
+    ]
+
+
+@pytest.mark.parametrize("text", ["a:1:1 --if-not-exists", "a:1:1 --config", "a --config x", "--config x=y"])
+def test_other_options_in_the_variable_do_not_become_topics(text):
+    with pytest.raises(SetupError, match="KEY=VALUE"):
+        topics_from_variable(text)
 
 
 @pytest.mark.parametrize("text", ["a:x:1", "a:1:0", ":1:1", "a:1:1:compact:more", "a:1:1,a:2:1"])

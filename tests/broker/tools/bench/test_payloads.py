@@ -126,7 +126,7 @@ def test_only_the_first_lines_of_a_long_file_are_used(tmp_path):
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"payload_file": "missing"}, "cannot read --payload-file missing: No such file"),
+        ({"payload_file": "missing"}, "--payload-file: cannot read missing: No such file"),
         ({"payload_file": "empty"}, "has no line"),
         ({"payload_file": "pipe"}, "must be a regular file"),
         ({"payload_file": "empty", "payload_pattern": "text"}, "--payload-pattern has no effect"),

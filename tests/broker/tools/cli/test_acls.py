@@ -91,6 +91,16 @@ def test_incomplete_and_invalid_entries_are_rejected(acls: Run) -> None:
     assert "User:alice" in acls("create --allow alice --topic t", code=1)
 
 
+@pytest.mark.parametrize(
+    "options",
+    ["--topic a,b", "--topic a.*", "--group * --pattern prefixed", "--cluster --deny-host web", "--producer --group g"],
+)
+def test_entry_that_would_deny_nothing_is_refused(acls, options):
+    acls(f"create --deny User:nothing {options}", code=2)
+
+    assert listed(acls("list --principal User:nothing --json")) == []
+
+
 def test_blanks_around_a_name_are_ignored(secured, capfd) -> None:
     arguments = ["acls", "create", "--allow", "User:blank", "--topic", " z", "-b", secured.bootstrap]
     assert run(arguments) == 0
