@@ -1,4 +1,4 @@
-"""Says how to add optional packages to this installation of Millstream.
+"""Says how to add optional packages to this installation of Millstream, and how to compile its parsers.
 
 Error messages cannot simply suggest `pip install millstream[tiered]`: that `pip` may belong to another Python, and
 Millstream may have come from a folder or from git. So the suggested commands name this Python, and list the packages of
@@ -35,22 +35,41 @@ class Installation:
     source: str = "millstream"
     has_pip: bool = True
     is_image: bool = False
+    is_editable: bool = False
 
     def advice(self, packages: Sequence[str]) -> str:
         """Advice for the end of an error message, such as "run `pipx inject millstream obstore`"."""
         with_pip = shlex.join([self.python, "-m", "pip", "install", *packages])
         if self.is_image:
             return f"build an image from this one, with the lines `USER root`, `RUN {with_pip}` and `USER millstream`"
-        if any(_UV_CACHE.fullmatch(part) for part in self.prefix.parts):
+        if self._is_of_uvx:
             added = [word for package in packages for word in ("--with", package)]
             return f"start it with `{shlex.join(['uvx', '--from', self.source, *added, 'millstream'])}`"
         if self.prefix.parent.name == "venvs" and (self.prefix / "pipx_metadata.json").exists():
             return f"run `{shlex.join(['pipx', 'inject', self.prefix.name, *packages])}`"
+        return f"run `{shlex.join([*self._install_command(), *packages])}`"
+
+    def how_to_compile(self) -> str:
+        """Advice for building Millstream again.
+
+        Installers skip a version that they have, and keep the wheels that they have built from git in a cache."""
+        is_built = self.source == "millstream" or self.source.endswith(".whl")
+        if self._is_of_uvx:
+            return "start it with `uvx --from git+URL millstream`" if is_built else "run `uv cache clean millstream`"
+        source = ["--editable"] * self.is_editable + ["git+URL" if is_built else self.source]
+        command = shlex.join([*self._install_command(), "--force-reinstall", "--no-deps", "--no-cache-dir", *source])
+        return f"run `{command}`" + (" with the URL of Millstream's repository" if is_built else "")
+
+    def _install_command(self) -> list[str]:
         if self.has_pip:
-            return f"run `{with_pip}`"
+            return [self.python, "-m", "pip", "install"]
         if self.installer == "uv":
-            return f"run `{shlex.join(['uv', 'pip', 'install', '--python', self.python, *packages])}`"
-        return f"run `{shlex.join(['pip', '--python', self.python, 'install', *packages])}`"
+            return ["uv", "pip", "install", "--python", self.python]
+        return ["pip", "--python", self.python, "install"]
+
+    @property
+    def _is_of_uvx(self) -> bool:
+        return any(_UV_CACHE.fullmatch(part) for part in self.prefix.parts)
 
 
 @cache  # may be called for every record with a schema
@@ -70,6 +89,10 @@ def how_to_install_extra(extra: str) -> str:
 
 def how_to_install(*packages: str) -> str:
     """Advice for the end of an error message: how to install these packages in Millstream's environment."""
+    return this_installation().advice(packages)
+
+
+def this_installation() -> Installation:
     from importlib import metadata
 
     installer, origin = "", None
@@ -83,7 +106,8 @@ def how_to_install(*packages: str) -> str:
         source=source_of(origin) if origin else "millstream",
         has_pip=find_spec("pip") is not None,
         is_image=sys.prefix == _IMAGE_PREFIX and os.path.exists(_IMAGE_FILE),
-    ).advice(packages)
+        is_editable=json.loads(origin or "{}").get("dir_info", {}).get("editable", False),
+    )
 
 
 def source_of(direct_url: str) -> str:

@@ -15,7 +15,8 @@ if TYPE_CHECKING:
     from millstream.broker.tools.testing import AsyncCluster, Cluster, ClusterError
 
 __all__ = ["AsyncCluster", "Cluster", "ClusterError"]
-__version__ = "0.1.0"
+# scripts/write_docs.py copies it into the chart and the Dockerfile.
+__version__ = "0.5.0"
 
 
 def __getattr__(name: str) -> object:

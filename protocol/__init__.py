@@ -13,7 +13,7 @@ from __future__ import annotations
 import sys
 
 from millstream.protocol.api_keys import ApiKey
-from millstream.protocol.compiled import IS_COMPILED, CompiledFinder, describe_parsers
+from millstream.protocol.compiled import IS_COMPILED, NO_EXTENSIONS, CompiledFinder
 from millstream.protocol.decoding import Decoder, decode, decoder, sliced_decoder
 from millstream.protocol.encoding import (
     Encoder,
@@ -33,6 +33,7 @@ if IS_COMPILED:
 
 __all__ = [
     "IS_COMPILED",
+    "NO_EXTENSIONS",
     "ZERO_UUID",
     "ApiKey",
     "Decoder",
@@ -48,7 +49,6 @@ __all__ = [
     "TopicPartition",
     "decode",
     "decoder",
-    "describe_parsers",
     "encode",
     "encoder",
     "response_encoder",

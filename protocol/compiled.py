@@ -71,12 +71,3 @@ class CompiledFinder:
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:
         return spec_from_file_location(name, _BUILD[name]) if name in _BUILD else None
-
-
-def describe_parsers() -> str:
-    """One line that says which parsers run, and how to get the compiled ones."""
-    if IS_COMPILED:
-        return "compiled"
-    if os.environ.get(NO_EXTENSIONS):
-        return f"not compiled, because {NO_EXTENSIONS} is set"
-    return "not compiled, so batches take longer: install a C compiler and Python's headers, then Millstream again"

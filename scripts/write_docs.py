@@ -10,6 +10,7 @@ import argparse
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -369,9 +370,19 @@ def _table(headings: list[str], rows: list[list[str]]) -> str:
     return "".join("| " + " | ".join(cell.replace("|", "\\|") for cell in line) + " |\n" for line in lines)
 
 
+def with_version(name: str) -> str:
+    """The text of a file that cannot read the package's version, with that version."""
+    from millstream import __version__
+
+    before = r'^(version: |appVersion: "|LABEL org\.opencontainers\.image\.version=")'
+    text = (ROOT / name).read_text(encoding="utf-8")
+    return re.sub(rf'{before}[^"\n]+', rf"\g<1>{__version__}", text, flags=re.MULTILINE)
+
+
 PAGES: Mapping[str, Callable[[], str]] = {
     "docs/reference/configuration.md": configuration,
     "docs/reference/compatibility.md": compatibility,
+    **{name: partial(with_version, name) for name in ("examples/deployment/helm/Chart.yaml", "docker/Dockerfile")},
 }
 
 

@@ -2,7 +2,7 @@
 
 v1 can ask for controllers instead of brokers (KIP-919). Only a controller's listener describes them, and it describes
 no brokers. v2 can include fenced brokers (KIP-1073). Tagged fields of this project add what is wrong
-(`health/findings.py`), and the machines of brokers (`metadata/machines.py`).
+(`health/findings.py`), the machines of brokers (`metadata/machines.py`), and this node's release.
 
 Unlike Kafka:
 - a controller lists the voters and itself, each with the address that the nodes use. Other controllers without a vote
@@ -11,6 +11,7 @@ Unlike Kafka:
 
 from __future__ import annotations
 
+from millstream import __version__
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import authorized_cluster_operations, is_allowed, require
 from millstream.broker.health.findings import HEALTH_TAG, NODE, Finding, encode_findings
@@ -19,6 +20,7 @@ from millstream.broker.request import RequestContext
 from millstream.broker.security import ALTER_CLUSTER, CLUSTER_ACTION, DESCRIBE_CLUSTER
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.cluster import (
+    RELEASE_TAG,
     DescribeClusterBroker,
     DescribeClusterRequest,
     DescribeClusterResponse,
@@ -32,12 +34,15 @@ async def handle(
     services: Services, context: RequestContext, request: DescribeClusterRequest
 ) -> DescribeClusterResponse:
     response = _describe(services, context, request)
-    scope = dict(request.unknown_tagged_fields or ()).get(HEALTH_TAG)
+    tags = dict(request.unknown_tagged_fields or ())
+    scope = tags.get(HEALTH_TAG)
     if scope is not None and response.error_code == ErrorCode.NONE:
         # Clients need DESCRIBE on the cluster. CLUSTER_ACTION is enough, too, because other nodes may have only that.
         if not is_allowed(services, context, CLUSTER_ACTION):
             require(services, context, DESCRIBE_CLUSTER)
         response.unknown_tagged_fields = [(HEALTH_TAG, encode_findings(await _findings(services, context, scope)))]
+    if RELEASE_TAG in tags:
+        response.unknown_tagged_fields = [*(response.unknown_tagged_fields or ()), (RELEASE_TAG, __version__.encode())]
     return response
 
 

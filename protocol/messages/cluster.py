@@ -17,6 +17,9 @@ from millstream.protocol.schema import (
     field,
 )
 
+# A tagged field of this project. If a DescribeCluster request has it, the response has the node's release as text.
+RELEASE_TAG = 10_010
+
 
 class DescribeClusterRequest(Request, api=ApiKey.DESCRIBE_CLUSTER, versions=(0, 2), flexible_since=0):
     """DescribeCluster (API key 60): cluster id, controller and brokers (KIP-700).

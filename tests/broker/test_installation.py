@@ -46,3 +46,17 @@ def test_source_is_the_repository_with_the_requested_revision():
 
     assert source_of(json.dumps(origin)) == "git+https://host/m.git@v1"
     assert source_of(json.dumps({"url": "file:///source", "dir_info": {}})) == "file:///source"
+
+
+@pytest.mark.parametrize(
+    ("fields", "end"),
+    [
+        ({"source": "git+https://host/m"}, "git+https://host/m`"),
+        ({"source": "file:///m", "is_editable": True}, "--editable file:///m`"),
+        ({"source": "file:///m.whl"}, "git+URL` with the URL of Millstream's repository"),
+    ],
+)
+def test_advice_for_compiling_uses_no_wheel_that_was_built_before(fields, end):
+    advice = Installation(prefix=Path("env"), python="python", **fields).how_to_compile()
+
+    assert advice == f"run `python -m pip install --force-reinstall --no-deps --no-cache-dir {end}"

@@ -49,13 +49,19 @@ SetupFile = Annotated[
 
 @app.command("describe")
 def describe(client: Client, as_json: Json = False) -> None:
-    """Show the cluster id, the controller and the brokers.
+    """Show the cluster id, the controller, and the brokers with their versions.
+
+    A broker has no version if it does not answer, is older than 0.5.0, or is not Millstream.
 
     \b
     Example:
       millstream cluster describe -b localhost:9092
     """
+    from millstream.broker.client.releases import releases_of
+
     response = client.retry(lambda: client.metadata([]))
+    listed = sorted(response.brokers, key=lambda broker: broker.node_id)
+    releases = releases_of(client.bootstrap, [(broker.host, broker.port) for broker in listed])
     brokers = [
         {
             "node_id": broker.node_id,
@@ -63,15 +69,16 @@ def describe(client: Client, as_json: Json = False) -> None:
             "port": broker.port,
             "rack": broker.rack,
             "controller": broker.node_id == response.controller_id,
+            "version": release,
         }
-        for broker in sorted(response.brokers, key=lambda broker: broker.node_id)
+        for broker, release in zip(listed, releases, strict=True)
     ]
     if as_json:
         show_json({"cluster_id": response.cluster_id, "controller_id": response.controller_id, "brokers": brokers})
         return
     show(f"Cluster {response.cluster_id}")
     columns = {"node_id": "NODE", "host": "HOST", "port": "PORT", "rack": "RACK", "controller": "CONTROLLER"}
-    show_rows(brokers, columns=columns, as_json=False)
+    show_rows(brokers, columns={**columns, "version": "VERSION"}, as_json=False)
 
 
 @app.command("id")

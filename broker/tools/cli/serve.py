@@ -24,7 +24,7 @@ from millstream.broker.config.node_settings import BETWEEN_PROCESSES, PROCESSES_
 from millstream.broker.tools.cli.node_log import log_to_stderr
 from millstream.broker.tools.cli.output import say, show
 from millstream.broker.tools.processes import Started
-from millstream.protocol import IS_COMPILED, describe_parsers
+from millstream.protocol import IS_COMPILED, NO_EXTENSIONS
 
 if TYPE_CHECKING:
     from millstream.broker.node.node import Node
@@ -156,6 +156,18 @@ def started(config: BrokerConfig, node: Node) -> Started:
         admin_port=node.admin_port,
         between_brokers=node.endpoints.get(config.inter_broker_listener_name or "", ("", 0)),
     )
+
+
+def describe_parsers() -> str:
+    """One line that says which parsers run, and how to get the compiled ones."""
+    if IS_COMPILED:
+        return "compiled"
+    if os.environ.get(NO_EXTENSIONS):
+        return f"not compiled, because {NO_EXTENSIONS} is set"
+    from millstream.broker.installation import this_installation
+
+    advice = this_installation().how_to_compile()
+    return f"not compiled, so batches take longer: install a C compiler and Python's headers, then {advice}"
 
 
 def _print_ready(config: BrokerConfig, started: Started, *, as_json: bool) -> None:

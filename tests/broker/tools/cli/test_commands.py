@@ -11,6 +11,7 @@ import pytest
 from support.processes.broker_process import BrokerProcess
 from support.processes.group_members import Members
 
+from millstream import __version__
 from millstream.broker.tools.cli.app import run
 
 Run = Callable[..., Any]
@@ -294,6 +295,7 @@ def test_cluster_shows_brokers_and_api_versions(millstream: Run, broker: BrokerP
     described = millstream("cluster", "describe", "--json")
     assert described["controller_id"] == 1
     assert [f"{one['host']}:{one['port']}" for one in described["brokers"]] == [broker.bootstrap]
+    assert described["brokers"][0]["version"] == __version__
 
     served = {row["api"]: (row["min"], row["max"]) for row in millstream("cluster", "api-versions", "--json")}
     assert served["PRODUCE"] == (0, 13)

@@ -18,8 +18,7 @@ from support.processes.raw_client import RawClient
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.tools.cli.app import run
-from millstream.broker.tools.cli.serve import durability_guarantee
-from millstream.protocol import describe_parsers
+from millstream.broker.tools.cli.serve import describe_parsers, durability_guarantee
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
