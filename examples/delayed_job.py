@@ -29,6 +29,7 @@ millstream("topics", "create", TOPIC)
 millstream(
     *("configs", "alter", "group", GROUP),
     *("--set", "share.delivery.delay.enable=true", "--set", "share.auto.offset.reset=earliest"),
+    *("--set", "share.member.max.record.locks=1"),  # one job at a time, so that no lock expires behind a slow job
 )
 
 producer = Producer({"bootstrap.servers": BOOTSTRAP})

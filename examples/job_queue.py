@@ -11,18 +11,19 @@ import itertools
 import time
 
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 parser = argparse.ArgumentParser(description=__doc__)
 parser.add_argument("bootstrap", metavar="HOST:PORT", nargs="?", default="127.0.0.1:9092")
 BOOTSTRAP = parser.parse_args().bootstrap
 TOPIC = f"jobs-{time.time_ns()}"
+GROUP = f"workers-{TOPIC}"
 JOBS = 20
 
 
 def start_worker() -> ShareConsumer:
     worker = ShareConsumer(
-        {"bootstrap.servers": BOOTSTRAP, "group.id": f"workers-{TOPIC}", "share.acknowledgement.mode": "explicit"}
+        {"bootstrap.servers": BOOTSTRAP, "group.id": GROUP, "share.acknowledgement.mode": "explicit"}
     )
     worker.subscribe([TOPIC])
     return worker
@@ -30,6 +31,10 @@ def start_worker() -> ShareConsumer:
 
 admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
 admin.create_topics([NewTopic(TOPIC, num_partitions=1)])[TOPIC].result()
+# One job at a time, so that no lock expires behind a slow job.
+limit = ConfigEntry("share.member.max.record.locks", "1", incremental_operation=AlterConfigOpType.SET)
+group = ConfigResource("group", GROUP, incremental_configs=[limit])
+admin.incremental_alter_configs([group])[group].result()
 producer = Producer({"bootstrap.servers": BOOTSTRAP})
 workers = {"first": start_worker(), "second": start_worker()}
 

@@ -44,6 +44,7 @@ millstream("topics", "create", TOPIC)
 millstream("topics", "create", f"dlq.{TOPIC}", "-c", "errors.deadletterqueue.group.enable=true")
 millstream(
     *("configs", "alter", "group", GROUP, "--set", "share.auto.offset.reset=earliest"),
+    *("--set", "share.member.max.record.locks=1"),  # one job at a time, so that no lock expires behind a slow job
     *("--set", f"errors.deadletterqueue.topic.name=dlq.{TOPIC}"),
     *("--set", "errors.deadletterqueue.copy.record.enable=true"),
 )

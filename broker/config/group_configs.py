@@ -66,7 +66,7 @@ class GroupConfig:
         0,
         "How many records a member of a share group may hold at once from each broker, whatever it asks for. A batch "
         "with more records is delivered in parts. With 0, only members that let locks expire have a limit, and new "
-        "ones that use librdkafka. Kafka does not have this setting.",
+        "ones that use librdkafka. With a limit, each member reads all partitions. Kafka does not have this setting.",
         unit="records",
         minimum=0,
     )

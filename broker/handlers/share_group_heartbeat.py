@@ -2,6 +2,7 @@
 
 Unlike Kafka:
 - the first heartbeat of a new group already gets partitions.
+- with share.member.max.record.locks, which Kafka lacks, each member gets all partitions of its topics.
 """
 
 from __future__ import annotations

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from millstream.broker.share_partitions.record_locks import ACCEPT
 from millstream.broker.tools.cli.app import run
 from millstream.broker.tools.cli.options import connected
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.share_groups import ShareGroupDescribeRequest, ShareGroupDescribeResponse
 
 pytestmark = pytest.mark.mostly_exhaustive
 
@@ -70,7 +72,7 @@ def test_worker_of_the_guide_holds_one_job_at_a_time_and_retries(cluster: millst
     (tmp_path / "queue.yaml").write_text(setup)
     assert run(["apply", str(tmp_path / "queue.yaml")]) == 0
     jobs = [b"photo %d" % number for number in range(10)]
-    cluster.produce("photos", [b"broken", *jobs])
+    deliver(producer(cluster.bootstrap), "photos", [{"value": job, "partition": 0} for job in (b"broken", *jobs)])
     done, failed = [], []
 
     def make_thumbnail(value: bytes) -> None:
@@ -117,6 +119,34 @@ def test_limit_of_a_member_applies_to_all_its_partitions_together(cluster: mills
 
     assert max(map(len, polls)) == 4
     assert sorted(value for poll in polls for value in poll) == sorted(job["value"] for job in jobs)
+
+
+def test_running_workers_all_get_jobs_of_one_partition_when_the_group_gets_a_limit(cluster):
+    cluster.create_topic("skewed", partitions=3)
+    configure_group(cluster.bootstrap, "skewed", share_auto_offset_reset="earliest")
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": "skewed", "share.acknowledgement.mode": "explicit"}
+    workers = [ShareConsumer(settings) for _ in range(3)]
+
+    def assigned():
+        with connected(cluster.bootstrap) as client:
+            request = ShareGroupDescribeRequest(group_ids=["skewed"])
+            [group] = client.send_to_any(request, ShareGroupDescribeResponse).groups
+        return [len(topic.partitions) for member in group.members for topic in member.assignment.topic_partitions]
+
+    try:
+        for worker in workers:
+            worker.subscribe(["skewed"])
+        wait_until(lambda: not any(worker.poll(0.05) for worker in workers) and assigned() == [1, 1, 1])
+
+        configure_group(cluster.bootstrap, "skewed", share_member_max_record_locks="1")
+        wait_until(lambda: assigned() == [3, 3, 3])
+        deliver(producer(cluster.bootstrap), "skewed", [{"value": b"%d" % each, "partition": 0} for each in range(3)])
+
+        held = [job.value() for worker in workers for job in wait_until(partial(worker.poll, 0.2))]
+        assert sorted(held) == [b"0", b"1", b"2"]
+    finally:
+        for worker in workers:
+            worker.close()
 
 
 def test_fetch_of_a_member_at_its_limit_does_not_delay_its_acknowledgement(cluster: millstream.Cluster) -> None:

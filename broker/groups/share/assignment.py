@@ -3,6 +3,9 @@
 Each partition gets equally many members, and as few as possible: one, unless there are more members than partitions.
 Each member gets equally many partitions, or one more, and keeps those that it has. If members have different
 subscriptions, this is true for each topic.
+
+A group with share.member.max.record.locks has slow jobs, and producers put many jobs in a row into one partition. So
+each member of such a group gets all partitions of its topics, and none idles while jobs wait.
 """
 
 from __future__ import annotations
@@ -11,6 +14,7 @@ import logging
 from collections.abc import Mapping, Sequence, Set
 from functools import cache
 
+from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.common.assignment import TargetAssignment, new_assignment
 from millstream.broker.groups.common.group import existing_topics
@@ -19,6 +23,31 @@ from millstream.broker.groups.share.group import ShareGroup
 from millstream.protocol import TopicIdPartition
 
 logger = logging.getLogger(__name__)
+
+# Members times partitions. A larger group divides its partitions, because each pair is stored and is part of a session.
+SHARED_PAIRS_MAX = 10_000
+
+
+def shares_all(group: ShareGroup, config: GroupConfig) -> bool:
+    """Whether each member gets all partitions of its topics."""
+    pairs = len(group.members) * len(group.states.initialized)
+    return config.share_member_max_record_locks > 0 and pairs <= SHARED_PAIRS_MAX
+
+
+def subscribed_partitions(group: ShareGroup, member_id: str) -> frozenset[TopicIdPartition]:
+    """The partitions of a member's topics that can be assigned."""
+    topics = existing_topics(group.members[member_id].subscription.topics, group.cluster_topics())
+    topic_ids = {topic.topic_id for topic in topics.values()}
+    return frozenset(partition for partition in group.states.initialized if partition[0] in topic_ids)
+
+
+def assign_all(group: ShareGroup) -> Steps[TargetAssignment]:
+    """`compute_assignment` for a group that shares all partitions."""
+    targets = {}
+    for member_id in group.members:
+        targets[member_id] = subscribed_partitions(group, member_id)
+        yield
+    return (yield from new_assignment(group, targets))
 
 
 def compute_assignment(group: ShareGroup) -> Steps[TargetAssignment]:

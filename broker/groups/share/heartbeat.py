@@ -16,7 +16,7 @@ from millstream.broker.groups.group import Group
 from millstream.broker.groups.records import GroupDecision
 from millstream.broker.groups.runtime import GroupRuntime
 from millstream.broker.groups.shard import GroupShard
-from millstream.broker.groups.share.assignment import compute_assignment
+from millstream.broker.groups.share.assignment import assign_all, compute_assignment, shares_all, subscribed_partitions
 from millstream.broker.groups.share.group import ShareGroup
 from millstream.broker.groups.share.member import Member, Subscription
 from millstream.broker.groups.share.share_states import GroupShareStates, find_share_group
@@ -157,7 +157,7 @@ def _heartbeat(
     if former is None or member != former:
         draft.write(group.member_record(member))
     has_new_topics = former is None or member.subscription.topics != former.subscription.topics
-    update_epoch(draft, group_config, is_changed=has_new_topics)
+    update_epoch(draft, group_config, is_changed=has_new_topics or _lacks_partitions(group, member_id, group_config))
     decision.schedule((SESSION, group_id, member_id), group_config.share_session_timeout_ms)
     unassigned = assign_target(
         draft,
@@ -165,7 +165,7 @@ def _heartbeat(
         heartbeat.computed,
         interval_ms=group_config.share_assignment_interval_ms,
         now_ms=decision.now_ms,
-        compute=compute_assignment,
+        compute=assign_all if shares_all(draft.group, group_config) else compute_assignment,
     )
     if unassigned is not None:
         decision.reply(reply, unassigned)
@@ -187,6 +187,15 @@ def _heartbeat(
             ]
         )
     decision.reply(reply, _Answer(response, must_initialize=bool(draft.group.uninitialized())))
+
+
+def _lacks_partitions(group: ShareGroup, member_id: str, config: GroupConfig) -> bool:
+    """Whether the group has begun to share all partitions since its newest assignment."""
+    return (
+        shares_all(group, config)
+        and group.assignment_epoch == group.epoch
+        and not subscribed_partitions(group, member_id).issubset(group.targets.get(member_id, ()))
+    )
 
 
 def _find(group: ShareGroup, request: ShareGroupHeartbeatRequest, size_max: int) -> Member | None:
