@@ -267,7 +267,7 @@ Tools can change these while the broker runs, and read them back:
 def compatibility() -> str:
     """The text of docs/reference/compatibility.md."""
     from millstream.broker.extensions.schemas import routes
-    from millstream.broker.handlers import CONTROLLER_APIS, VERSIONS, docstring_of
+    from millstream.broker.handlers import CONTROLLER_APIS, CONTROLLER_VERSIONS, VERSIONS, docstring_of
     from millstream.protocol.api_keys import ApiKey
 
     rows, gaps, differences = [], [], []
@@ -280,14 +280,17 @@ def compatibility() -> str:
             if items:
                 lists.append(f"**{name}**\n\n" + "\n".join(f"- {item}" for item in items) + "\n")
     telemetry = (ApiKey.GET_TELEMETRY_SUBSCRIPTIONS, ApiKey.PUSH_TELEMETRY)
-    absent = [f"{_api_name(key)} ({key.value})" for key in ApiKey if key not in (*VERSIONS, *telemetry)]
+    of_nodes = [key for key in ApiKey if key in CONTROLLER_VERSIONS and key not in VERSIONS]
+    between_nodes = ", ".join(f"{_api_name(key)} ({key.value})" for key in of_nodes)
+    absent = [f"{_api_name(key)} ({key.value})" for key in ApiKey if key not in (*VERSIONS, *telemetry, *of_nodes)]
     at_controllers = ", ".join(_api_name(key) for key in sorted(VERSIONS) if key in CONTROLLER_APIS)
     none = "Nothing is missing in these versions.\n"
     registry = "".join(f"- {item}\n" for item in items_of(routes.__doc__ or "", "Unlike Confluent's registry:"))
     return f"""{GENERATED}
 # Compatibility
 
-These APIs and versions are advertised to clients. Requests for any other are answered with UNSUPPORTED_VERSION.
+These APIs and versions are advertised to clients. A request for another API closes the connection. Another version
+gets UNSUPPORTED_VERSION if its response has a field for that error, and closes the connection otherwise.
 
 ## APIs
 
@@ -295,6 +298,8 @@ These APIs and versions are advertised to clients. Requests for any other are an
 If `telemetry.otlp.endpoint` is set, there are also GetTelemetrySubscriptions (71) and PushTelemetry (72), version 0.
 
 A controller's listener serves these to admin clients with `--bootstrap-controller` (KIP-919): {at_controllers}.
+
+It serves these to Millstream's own nodes: {between_nodes}.
 
 ## Missing parts of these APIs
 

@@ -129,7 +129,7 @@ class TransactionalProducer:
     def write(self, batches: Mapping[TopicPartition, EncodeBatch], *, extra_wait_s: float = 0.0) -> Written:
         """Write one batch to each partition. Raises BatchRefused if a refused one may be in the log nevertheless.
 
-        `extra_wait_s` is added to the timeout of the client, for large batches on a slow line."""
+        `extra_wait_s` is added to the timeout of the client, for large batches on a slow link."""
         written = self.add(batches.keys())
         encoded = {
             one: encode(self._producer_id, self._producer_epoch, self._sequences.get(one, 0))

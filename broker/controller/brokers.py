@@ -150,7 +150,7 @@ class BrokerManager:
             _warn_of_lost_directory(node_id, lost, records)
         elif existing is not None and existing.is_active and has_old_copy(existing, registration):
             logger.warning(
-                "broker %d may lack records: its data directory was restored from an old copy, or not synced before a "
+                "broker %d may lack records: its data directory was restored from a backup, or not synced before a "
                 "power failure. It leads only partitions that have no other complete replica",
                 node_id,
             )

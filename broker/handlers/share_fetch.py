@@ -7,6 +7,7 @@ Not implemented:
 - min_bytes: the response is sent as soon as there are records.
 
 Unlike Kafka:
+- members get no markers of transactions. The broker skips them, while Kafka leaves that to the client.
 - a batch with more records than share.partition.max.record.locks is delivered in parts.
 - a member that uses librdkafka cannot renew record locks. So it gets few records at first, and more once it finishes
   them before their locks expire.

@@ -249,7 +249,7 @@ def controller_findings(quorum: QuorumState | None, *, machine_count: int) -> It
             Kind.CONTROLLER_BEHIND,
             Severity.WARNING,
             f"Controller {node_id} does not receive the metadata log",
-            "Start it. If it is gone for ever, add another controller, and then take the vote of this one:",
+            "Start it. If it is gone for ever, add another controller, and then remove this one from the quorum:",
             node_id,
             command=f"millstream quorum remove {node_id}",
         )

@@ -4,7 +4,7 @@ global:
   scrape_interval: 15s
 rule_files: [alerts.yaml]
 scrape_configs:
-  # One job for each cluster: the alerts and the board distinguish clusters by `job`.
+  # One job for each cluster: the alerts and the dashboard distinguish clusters by `job`.
   - job_name: kafka
     static_configs:
       - targets: [kafka-1:9644, kafka-2:9644, kafka-3:9644]

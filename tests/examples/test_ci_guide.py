@@ -46,11 +46,11 @@ def project(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def run(project: Path, script: str, *shell: str, cwd: Path | None = None, **variables: str) -> tuple[int, str]:
+def run(project: Path, script: str, *shell: str, **variables: str) -> tuple[int, str]:
     path = os.pathsep.join([str(project / "bin"), str(Path(sys.executable).parent), os.environ["PATH"]])
     outcome = subprocess.run(
         [*shell, "-c", script],
-        cwd=cwd or project,
+        cwd=project,
         env={**os.environ, "PATH": path, "TMPDIR": str(project / "temporary"), **variables},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
@@ -110,11 +110,12 @@ def test_steps_of_a_github_workflow_run_the_tests(project: Path, name: str) -> N
             continue
         variables = dict(line.split("=", 1) for line in passed_on.read_text().splitlines())
         variables |= {"GITHUB_ENV": str(passed_on), "RUNNER_TEMP": str(temporary)}
-        cwd = Path(step.get("working-directory", str(project)).replace("${{ runner.temp }}", str(temporary)))
-        status, output = run(project, step["run"], "bash", "-e", cwd=cwd, **variables)
+        status, output = run(project, step["run"], "bash", "-e", **variables)
         assert status == 0, output
 
     check_that_tests_ran_and_broker_ended(project)
+    assert ("payments" in (project / "topics").read_text()) == ("--setup" in FILES[name])
+    assert "working-directory" not in FILES[name]
 
 
 def test_script_of_the_gitlab_job_runs_the_tests(project: Path) -> None:

@@ -22,6 +22,7 @@ from support.processes.raw_client import RawClient
 
 from millstream.protocol import ApiKey, encode
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages import REQUESTS
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from millstream.protocol.messages.offset_for_leader_epoch import (
@@ -127,19 +128,16 @@ def test_every_advertised_api_version_is_supported(broker: BrokerProcess) -> Non
     """D26: ApiVersions contained APIs that were not implemented, and clients used them."""
     with RawClient(broker.bootstrap) as raw:
         advertised = {api.api_key: api for api in raw.call(ApiVersionsRequest(), version=0).api_keys}
+    refused = []
     for key, api in sorted(advertised.items()):
-        for version in {api.min_version, api.max_version}:
+        for version in range(api.min_version, api.max_version + 1):
             with RawClient(broker.bootstrap) as raw:
-                if key == ApiKey.PRODUCE:
-                    continue  # an empty produce request has acks=0 and gets no response
-                raw.send_bytes(ApiKey(key), version, _default_body(ApiKey(key), version))
-                raw.receive()
-
-
-def _default_body(key: ApiKey, version: int) -> bytes:
-    from millstream.protocol.messages import REQUESTS
-
-    return bytes(encode(REQUESTS[key](), version))
+                # Without acks, a produce request gets no response.
+                request = REQUESTS[key](acks=1) if key == ApiKey.PRODUCE else REQUESTS[key]()
+                response = raw.call(request, version=version)
+                if getattr(response, "error_code", None) == ErrorCode.UNSUPPORTED_VERSION:
+                    refused.append((ApiKey(key).name, version))
+    assert refused == []
 
 
 @pytest.mark.parametrize("version", range(2, 8))

@@ -1,6 +1,6 @@
 """How much a mirror transfers at once. It follows from the measured speed of the other cluster.
 
-A slow line or a quota must not make one transfer so long that other partitions wait, or that a transaction expires.
+A slow link or a quota must not make one transfer so long that other partitions wait, or that a transaction expires.
 """
 
 from __future__ import annotations

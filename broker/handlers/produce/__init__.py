@@ -12,6 +12,8 @@ what the request then waits for. If a batch takes long to validate, `LargeBatche
 the connection waits until then.
 
 Unlike Kafka:
+- with auto.create.topics.enable, a request up to v12 creates a missing topic, if its user may. In Kafka, only Metadata
+  does that.
 - a first batch of an unknown producer with a sequence above 0 gets NOT_ENOUGH_REPLICAS, until the producer repeats it
   as its oldest. Kafka 4.4 stores it at once, and loses an earlier batch that it has overtaken.
 

@@ -14,7 +14,7 @@ spec:
   endpoints:
     - port: admin
       path: /metrics
-      # The alerts and the board distinguish clusters by `job`.
+      # The alerts and the dashboard distinguish clusters by `job`.
       relabelings:
         - {targetLabel: job, replacement: {{ .Release.Namespace }}/{{ .Release.Name }}}
 {{- end }}
