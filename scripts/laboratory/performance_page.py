@@ -15,6 +15,8 @@ from laboratory.scenarios import CONSUMER_SCENARIOS, SCENARIOS, Scenario
 Stored = Mapping[str, Any]
 
 _OPERATIONS = ("start", "memory", "failover")
+# The loads that the README shows.
+_HEADLINE = ("equal", "batches", "zstd", "latency")
 # The rows of the first table.
 _LOADS = [scenario for scenario in SCENARIOS if scenario.name not in _OPERATIONS]
 
@@ -42,12 +44,21 @@ def _fill(page: str, makers: Mapping[str, Callable[[Stored], str]], stored: Stor
 
 
 def headline(stored: Stored) -> str:
-    """The worst and the best row of the first table."""
-    rows = [
-        (statistics.median(ratios(stored["scenarios"][each.name], "durable", "kafka", each.metric)), each.title)
-        for each in _LOADS
+    """How many rows of the first table are slower, and some of them with both comparisons."""
+    found = stored["scenarios"]
+    slower = [
+        each for each in _LOADS if statistics.median(ratios(found[each.name], "durable", "kafka", each.metric)) < 1
     ]
-    return "between {:.2f} × ({}) and {:.2f} × ({})".format(*min(rows), *max(rows))
+
+    def cells(scenario: Scenario) -> list[str]:
+        rounds, metric = found[scenario.name], scenario.metric
+        both = [ratio_text(ratios(rounds, "durable", side, metric)) for side in ("kafka", "kafka-durable")]
+        ours = value_text(median(rounds, "durable", metric), metric)
+        return [scenario.title, ours, *(text or "not measured" for text in both)]
+
+    titles = ["load", "Millstream", "ratio to Kafka as shipped", "ratio, both durable"]
+    table = _table(titles, [cells(each) for each in _LOADS if each.name in _HEADLINE])
+    return f"\nMillstream is slower than Kafka as shipped in {len(slower)} of {len(_LOADS)} loads.\n{table}"
 
 
 def _loads(stored: Stored) -> str:

@@ -1,4 +1,4 @@
-"""The job queue of the README, as it is printed there, and the same files in examples/setup."""
+"""The way of the README to a cluster, a benchmark and a failover, as it is printed there."""
 
 import os
 import re
@@ -6,66 +6,60 @@ import shutil
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
-from pathlib import Path
+from contextlib import contextmanager, suppress
 
 import pytest
 from style.source_files import ROOT
-from support.processes.application_tests import run_application_tests
-from support.processes.ports import free_ports
+from support.processes.ports import free_run_of_ports
 
-EXAMPLE = ROOT / "examples" / "setup"
+pytestmark = pytest.mark.exhaustive
+
+# The lines of the result whose figures differ from run to run.
+MEASURED = ("Message", "Latency", "Failed")
 
 
-def blocks():
-    """The set-up file, the worker and the commands."""
-    section = (ROOT / "README.md").read_text().partition("## A job queue from one file")[2].partition("\n## ")[0]
-    return re.findall(r"```\w*\n(.*?)```", section, re.DOTALL)
+@pytest.fixture
+def clone(tmp_path):
+    """A folder like a clone in which everything is installed."""
+    (tmp_path / ".venv" / "bin").mkdir(parents=True)
+    (tmp_path / ".venv" / "bin" / "activate").write_text(f'PATH="{sys.prefix}/bin:$PATH"')
+    (tmp_path / "scripts").mkdir()
+    (tmp_path / "scripts" / "environment.sh").write_text(f'ensure_environment() {{ VENV="{sys.prefix}"; }}')
+    shutil.copy(ROOT / "scripts" / "cluster", tmp_path / "scripts")
+    return tmp_path
 
 
 @contextmanager
-def running(line, **options):
-    with subprocess.Popen(line, shell=True, stdout=subprocess.PIPE, text=True, process_group=0, **options) as process:
+def terminal(script, **options):
+    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(["bash", "-ec", script], process_group=0, **pipes, **options) as process:
         try:
             yield process
         finally:
-            os.killpg(process.pid, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGTERM)
+            process.communicate()
 
 
-def test_readme_prints_the_files_of_the_example():
-    setup, worker, _ = blocks()
-    assert setup == (EXAMPLE / "millstream.yaml").read_text()
-    assert len(setup.splitlines()) == 10
-    assert (EXAMPLE / "worker.py").read_text().endswith(f'"""\n\n{worker}')
+def comparable(output):
+    lines = [" ".join(line.split()) for line in output.splitlines()]
+    return [re.sub(r" [\d,.]+( \S+)?$", "", line) if line.startswith(MEASURED) else line for line in lines]
 
 
-def test_worker_of_the_readme_retries_a_job_and_leaves_a_dead_letter(tmp_path):
-    setup, worker, commands = blocks()
-    (tmp_path / "millstream.yaml").write_text(setup)
-    (tmp_path / "worker.py").write_text(worker)
-    serve, produce, work, consume = commands.splitlines()
-    # Only the port differs from what a reader has.
-    address = f"127.0.0.1:{free_ports(1)[0]}"
-    environment = {
-        **os.environ,
-        "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-        "KAFKA_LISTENERS": f"PLAINTEXT://{address}",
-        "KAFKA_BOOTSTRAP_SERVERS": address,
-        "MILLSTREAM_BOOTSTRAP": address,
-    }
-    options = {"cwd": tmp_path, "env": environment}
+def test_benchmark_loses_nothing_while_a_node_is_killed(clone):
+    section = (ROOT / "README.md").read_text().partition("\n## A cluster,")[2].partition("\n## ")[0]
+    start, commands, shown = re.findall(r"```\w*\n(.*?)\n```", section, re.DOTALL)
+    # Only the ports differ from what a reader has.
+    port = free_run_of_ports(6)
+    environment = {**os.environ, "MILLSTREAM_BOOTSTRAP_SERVERS": f"127.0.0.1:{port}", "PIP_NO_INDEX": "1"}
 
-    with running(serve, **options) as broker:
-        assert broker.stdout.readline() == "Millstream is ready.\n"
-        subprocess.run(produce, shell=True, check=True, **options)
-        with running(work, **options) as worker, running(consume, **options) as letters:
-            done = sorted(worker.stdout.readline() for _ in range(4))
-            assert done == ["beach.jpg done\n", *["notes.txt failed\n"] * 3]
-            assert letters.stdout.readline() == "notes.txt\n"
+    with terminal(f"exec {start} --port {port} --set admin.port=0", cwd=clone) as cluster:
+        assert cluster.stdout.readline() == "3 nodes are ready.\n"
+        with terminal(commands.replace("9092", str(port)), cwd=clone, env=environment) as second:
+            output = second.stdout.read()
+            print(output)
+            assert second.wait() == 0
 
-
-def test_pytest_of_the_example_passes(tmp_path):
-    pytest.importorskip("pytest_asyncio")
-    shutil.copytree(EXAMPLE, tmp_path / "example", ignore=shutil.ignore_patterns("node_modules"))
-    output = run_application_tests(tmp_path / "example")
-    assert " 1 passed" in output, output
+    expected = comparable(shown)
+    assert {"node 2 was killed", "Lost 0", "hello"} <= set(expected)
+    assert [line for line in comparable(output) if line in expected] == expected

@@ -64,15 +64,17 @@ def test_scenario_is_missing_when_a_side_of_the_page_was_not_measured():
     assert missing({"scenarios": found}) == ["lz4", "read"]
 
 
-def test_headline_names_the_worst_and_the_best_load():
+def test_headline_counts_the_slower_loads_and_has_both_comparisons():
     found = even_results()
-    found["lz4"]["kafka"][0]["records_per_s"] = 2.0
+    found["batches"]["kafka"][0]["records_per_s"] = 2.0
+    found["batches"]["kafka-durable"][0]["records_per_s"] = 0.25
     found["latency"]["kafka"][0]["p99_us"] = 3.0
-    found["start"]["kafka"][0]["start_s"] = 9.0
+    found["start"]["kafka"][0]["start_s"] = 0.1
 
     text = headline({"scenarios": found})
 
-    assert text == f"between 0.50 × ({BY_NAME['lz4'].title}) and 3.00 × ({BY_NAME['latency'].title})"
+    assert "slower than Kafka as shipped in 1 of " in text
+    assert f"| {BY_NAME['batches'].title} | 1 records/s | 0.50 (0.50–0.50) | 4.00 (4.00–4.00) |" in text
 
 
 @pytest.mark.parametrize(("compiling", "limit_s", "turns"), [([0.0, 0.5, 0.0, 1.0], 600.0, 3), ([1.0] * 3, 0.0, 2)])
