@@ -28,7 +28,7 @@ from dataclasses import replace
 from typing import Any, Protocol, cast
 
 from millstream.broker.network.client_quotas import ClientQuotas
-from millstream.broker.network.flow_control import RequestBytes
+from millstream.broker.network.flow_control import PIPELINED_BYTES_MAX, RequestBytes
 from millstream.broker.network.limited_warnings import LimitedWarnings
 from millstream.broker.network.lost_transport import LostTransport
 from millstream.broker.network.partial_frames import FRAME_BYTES_MIN, PartialFrame, describe_invalid_size
@@ -248,6 +248,7 @@ class Connection(asyncio.Protocol):
             self._waiting
             or self._reading_paused
             or request_bytes.is_full
+            or request_bytes.held_bytes >= PIPELINED_BYTES_MAX
             or len(self._in_flight) >= REQUESTS_IN_FLIGHT_MAX
         ):
             self._pause_or_resume_reading()
@@ -366,6 +367,7 @@ class Connection(asyncio.Protocol):
             or self._waiting_bytes >= self.listener.frame_bytes_max
             or len(self._in_flight) >= REQUESTS_IN_FLIGHT_MAX
             or self.dispatcher.request_bytes.is_full
+            or (self.dispatcher.request_bytes.held_bytes >= PIPELINED_BYTES_MAX and bool(self._in_flight))
         )
         if full and not self._reading_paused:
             self._reading_paused = True

@@ -3,6 +3,9 @@
 A connection takes bytes as they arrive and gives them back when the request is answered. At the limit, all connections
 stop reading. They continue when half of the limit is free.
 
+Long before that, at `PIPELINED_BYTES_MAX`, a connection reads on only when its earlier requests are answered. So fast
+producers fit into the memory of a small container, and all clients are still served.
+
 Some bytes cannot be released by answering requests: see `Pausable.stalled_bytes`. If they exceed a quarter of the limit
 when it is reached, the connections that hold most of them are closed.
 """
@@ -14,6 +17,7 @@ from typing import Protocol
 # The default limit for the bytes of all requests in memory. It is more than a disk commits in a second, and less than
 # the memory of a small node.
 REQUEST_BYTES_MAX = 512 * 1024 * 1024
+PIPELINED_BYTES_MAX = 64 * 1024 * 1024
 
 
 class Pausable(Protocol):

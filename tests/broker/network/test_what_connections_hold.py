@@ -160,3 +160,24 @@ def test_answered_fetch_leaves_no_reference_cycle() -> None:
 
     with only_new_objects():
         serve_manual_responses(scenario)
+
+
+def test_only_clients_with_unanswered_requests_wait_while_requests_hold_much_memory(monkeypatch):
+    monkeypatch.setattr("millstream.broker.network.connection.PIPELINED_BYTES_MAX", 1)
+
+    async def scenario(served):
+        fast, other = await served.connect(), await served.connect()
+        fast.send_produce(1)
+        fast.send_produce(2)
+        await until(lambda: len(served.produce) == 2)
+        fast.send_produce(3)
+        other.send(18, 0, 9, b"")
+        assert (await other.receive())[0] == 9
+        assert len(served.produce) == 2
+
+        for number in range(3):
+            await until(lambda number=number: len(served.produce) > number)
+            served.produce[number].resolve(ProduceResponse())
+        assert [(await fast.receive())[0] for _ in range(3)] == [1, 2, 3]
+
+    serve_manual_responses(scenario)
