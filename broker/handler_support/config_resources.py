@@ -38,7 +38,7 @@ from millstream.broker.handler_support.access import require
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata.topic_names import topic_name_problem
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Operation, Permission
+from millstream.broker.security import CLUSTER_NAME, Operation, Permission
 from millstream.broker.security import Resource as AclResource
 from millstream.protocol.config_numbers import ResourceType
 from millstream.protocol.errors import ErrorCode, KafkaError
@@ -124,16 +124,20 @@ def describe_resource(services: Services, resource_type: int, name: str) -> Sequ
     return KINDS[resource_type].describe(services.config, services.metadata.image.resource_configs(resource_type, name))
 
 
+def settings_permission(resource_type: int, operation: Operation) -> Permission:
+    """What a client needs to describe or alter the settings of a resource of this type."""
+    kind = KINDS.get(resource_type)
+    return Permission(AclResource.CLUSTER if kind is None else kind.owner, operation)
+
+
 def find_kind(services: Services, context: RequestContext, operation: Operation, resource_type: int, name: str) -> Kind:
     """The kind of the resource that a request names.
 
     Raises KafkaError if the sender has no permission for `operation`, if the resource does not exist,
     or if the request must be sent to another node."""
     kind = KINDS.get(resource_type)
-    if kind is None or kind.owner is AclResource.CLUSTER:
-        require(services, context, Permission(AclResource.CLUSTER, operation))
-    else:
-        require(services, context, Permission(kind.owner, operation), name)
+    permission = settings_permission(resource_type, operation)
+    require(services, context, permission, CLUSTER_NAME if permission.resource is AclResource.CLUSTER else name)
     if kind is None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, f"settings of resource type {resource_type} are not supported")
     is_described_topic = resource_type == ResourceType.TOPIC and operation is Operation.DESCRIBE_CONFIGS

@@ -11,14 +11,19 @@ from collections.abc import Mapping
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.request import RequestContext
-from millstream.broker.security import READ_GROUP, READ_TOPIC
+from millstream.broker.security import Resource
 from millstream.broker.share_coordinator import NO_START_OFFSET
 from millstream.protocol import TopicIdPartition
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.primitives import ZERO_UUID
+
+GROUP_PERMISSION = permission_of(ApiKey.ALTER_SHARE_GROUP_OFFSETS, Resource.GROUP)
+TOPIC_PERMISSION = permission_of(ApiKey.ALTER_SHARE_GROUP_OFFSETS, Resource.TOPIC)
 
 
 async def handle(
@@ -26,7 +31,7 @@ async def handle(
 ) -> messages.AlterShareGroupOffsetsResponse:
     try:
         states = share_groups(services).states
-        require(services, context, READ_GROUP, request.group_id)
+        require(services, context, GROUP_PERMISSION, request.group_id)
         if not request.group_id:
             raise KafkaError(ErrorCode.INVALID_GROUP_ID, "the group id is empty")
         response, start_offsets = await services.slices.run(_check_topics(services, context, request))
@@ -46,7 +51,7 @@ def _check_topics(
     response = messages.AlterShareGroupOffsetsResponse()
     start_offsets: dict[TopicIdPartition, int] = {}
     for topic in request.topics:
-        code = check(services, context, READ_TOPIC, topic.topic_name)
+        code = check(services, context, TOPIC_PERMISSION, topic.topic_name)
         found = None if code else services.metadata.image.topics_by_name.get(topic.topic_name)
         answered = messages.AlterShareGroupOffsetsResponseTopic(
             topic_name=topic.topic_name, topic_id=ZERO_UUID if found is None else found.topic_id

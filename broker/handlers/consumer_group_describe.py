@@ -5,8 +5,8 @@ v1 adds the type of each member (KIP-1099). DescribeGroups describes the groups 
 
 from __future__ import annotations
 
-from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.handlers.consumer_group_heartbeat import check_enabled
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.request import RequestContext
@@ -27,18 +27,6 @@ async def handle(
         services.groups.administration.describe_consumer_groups,
         DescribedGroup,
         include_authorized_operations=request.include_authorized_operations,
-        topics_of=_topics,
         check_enabled=check_enabled,
     )
-    return ConsumerGroupDescribeResponse(groups=groups)
-
-
-def _topics(group: DescribedGroup) -> Steps[set[str]]:
-    """The subscribed and the assigned topics of all members."""
-    topics: set[str] = set()
-    for member in group.members:
-        topics.update(member.subscribed_topic_names)
-        for assignment in (member.assignment, member.target_assignment):
-            topics.update(topic.topic_name for topic in assignment.topic_partitions)
-        yield
-    return topics
+    return await services.slices.run(remove_hidden(services, context, ConsumerGroupDescribeResponse(groups=groups)))

@@ -13,10 +13,12 @@ from collections.abc import Sequence
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.metadata import is_internal
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.topics import (
     DeleteRecordsPartition,
@@ -27,7 +29,8 @@ from millstream.protocol.messages.topics import (
     DeleteRecordsTopicResult,
 )
 
-DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
+TOPIC_PERMISSION = permission_of(ApiKey.DELETE_RECORDS, Resource.TOPIC)
+
 # How many partitions of a request are handled concurrently. They share group commits, but starting more at once would
 # block the event loop for too long.
 PARTITIONS_AT_ONCE = 100
@@ -72,7 +75,7 @@ async def _partition(
 ) -> DeleteRecordsPartitionResult:
     result = DeleteRecordsPartitionResult(partition_index=requested.partition_index, low_watermark=-1)
     try:
-        require(services, context, DELETE_RECORDS, topic)
+        require(services, context, TOPIC_PERMISSION, topic)
         if is_internal(topic):
             raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"{topic} is an internal topic")
         partition = find_by_name(services, topic, requested.partition_index)

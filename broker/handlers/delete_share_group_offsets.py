@@ -5,11 +5,16 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.share_groups import share_groups
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DELETE_GROUP, READ_TOPIC
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
+
+GROUP_PERMISSION = permission_of(ApiKey.DELETE_SHARE_GROUP_OFFSETS, Resource.GROUP)
+TOPIC_PERMISSION = permission_of(ApiKey.DELETE_SHARE_GROUP_OFFSETS, Resource.TOPIC)
 
 
 async def handle(
@@ -17,7 +22,7 @@ async def handle(
 ) -> messages.DeleteShareGroupOffsetsResponse:
     try:
         states = share_groups(services).states
-        require(services, context, DELETE_GROUP, request.group_id)
+        require(services, context, GROUP_PERMISSION, request.group_id)
         if not request.group_id:
             raise KafkaError(ErrorCode.INVALID_GROUP_ID, "the group id is empty")
         topics = await services.slices.run(_check_topics(services, context, request))
@@ -42,7 +47,7 @@ def _check_topics(
     topics = []
     for requested in request.topics:
         topic = messages.DeleteShareGroupOffsetsResponseTopic(topic_name=requested.topic_name)
-        topic.error_code = check(services, context, READ_TOPIC, requested.topic_name)
+        topic.error_code = check(services, context, TOPIC_PERMISSION, requested.topic_name)
         if not topic.error_code:
             found = services.metadata.image.topics_by_name.get(requested.topic_name)
             if found is None:

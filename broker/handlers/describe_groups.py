@@ -11,9 +11,10 @@ from typing import Protocol, TypeVar
 
 from millstream.broker.event_loop.slices import Steps, collect
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import authorized_operations, is_allowed, split
+from millstream.broker.handler_support.access import authorized_operations, split
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC, Resource
+from millstream.broker.security import Resource
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import groups as messages
 
@@ -55,11 +56,6 @@ class DescribedGroup(Protocol):
 G = TypeVar("G", bound=DescribedGroup)
 
 
-def _no_topics(_: DescribedGroup) -> Steps[set[str]]:
-    yield from ()
-    return set()
-
-
 async def describe(
     services: Services,
     context: RequestContext,
@@ -68,13 +64,11 @@ async def describe(
     group_class: Callable[..., G],
     *,
     include_authorized_operations: bool,
-    topics_of: Callable[[G], Steps[set[str]]] = _no_topics,
     check_enabled: Callable[[Services], object] = lambda services: None,
 ) -> list[G]:
     """Describes groups of any protocol. There is an error for each one that the sender may not describe.
 
-    `topics_of` returns the topics that appear in the description of a group. As in Kafka, the whole group is hidden
-    from those who may not describe all of them. `check_enabled` raises KafkaError if the protocol is switched off."""
+    `check_enabled` raises KafkaError if the protocol is switched off."""
     try:
         check_enabled(services)
     except KafkaError as error:
@@ -85,22 +79,13 @@ async def describe(
     def complete(groups: Sequence[G]) -> Steps[list[G]]:
         completed = []
         for group in groups:
-            visible = True
-            for topic in (yield from topics_of(group)):
-                visible = visible and is_allowed(services, context, DESCRIBE_TOPIC, topic)
-                yield
-            if not visible:
-                group = group_class(
-                    group_id=group.group_id,
-                    error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-                    error_message="the group has topics that you may not describe",
-                )
-            elif include_authorized_operations and not group.error_code:
+            if include_authorized_operations and not group.error_code:
                 group.authorized_operations = authorized_operations(services, context, Resource.GROUP, group.group_id)
             completed.append(group)
             yield
         return completed
 
-    permitted, denied = await services.slices.run(split(services, context, DESCRIBE_GROUP, group_ids, str))
+    permission = permission_of(context.api_key, Resource.GROUP)
+    permitted, denied = await services.slices.run(split(services, context, permission, group_ids, str))
     described = await services.slices.run(complete(await describe_groups(permitted)))
     return described + [group_class(group_id=group_id, error_code=error.code) for group_id, error in denied]

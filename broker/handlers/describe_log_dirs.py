@@ -10,9 +10,11 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.platform.data_directory import disk_space
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DESCRIBE_CLUSTER
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.replicas import (
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,
@@ -21,11 +23,13 @@ from millstream.protocol.messages.replicas import (
     DescribeLogDirsTopic,
 )
 
+CLUSTER_PERMISSION = permission_of(ApiKey.DESCRIBE_LOG_DIRS, Resource.CLUSTER)
+
 
 def handle(
     services: Services, context: RequestContext, request: DescribeLogDirsRequest
 ) -> Steps[DescribeLogDirsResponse]:
-    require(services, context, DESCRIBE_CLUSTER)
+    require(services, context, CLUSTER_PERMISSION)
     wanted: dict[str, set[int]] | None = None
     if request.topics is not None:
         wanted = {}

@@ -19,20 +19,25 @@ from millstream.broker.event_loop.slices import Steps
 from millstream.broker.groups.share.share_states import GroupShareStates
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, is_allowed, require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS, end_offsets
 from millstream.broker.handler_support.other_nodes import ask_node
 from millstream.broker.handler_support.share_groups import refusal, share_groups, share_partitions
 from millstream.broker.metadata import NO_LEADER, RESOURCE_GROUP
 from millstream.broker.request import RequestContext
-from millstream.broker.security import CLUSTER_ACTION, DESCRIBE_CLUSTER, DESCRIBE_GROUP, DESCRIBE_TOPIC
+from millstream.broker.security import CLUSTER_ACTION, DESCRIBE_CLUSTER, Resource
 from millstream.broker.share_coordinator import NO_START_OFFSET, ShareSummary
 from millstream.broker.share_coordinator.records import SharePartitionId
 from millstream.broker.share_partitions.log_reader import EARLIEST
 from millstream.broker.share_partitions.share_partition import Jobs
 from millstream.protocol import TopicIdPartition, TopicPartition
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages import share_groups as messages
 from millstream.protocol.primitives import ZERO_UUID
+
+GROUP_PERMISSION = permission_of(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, Resource.GROUP)
+TOPIC_PERMISSION = permission_of(ApiKey.DESCRIBE_SHARE_GROUP_OFFSETS, Resource.TOPIC)
 
 UNKNOWN_LAG = -1
 VERSION = 1
@@ -60,7 +65,7 @@ async def handle(
         described = messages.DescribeShareGroupOffsetsResponseGroup(group_id=group.group_id)
         try:
             states = share_groups(services).states
-            require(services, context, DESCRIBE_GROUP, group.group_id)
+            require(services, context, GROUP_PERMISSION, group.group_id)
             described.topics = await _describe(services, context, states, group, with_jobs=messages.JOBS_TAG in tags)
             if services.metadata.image.resource_configs(RESOURCE_GROUP, group.group_id).get(PAUSE) == "true":
                 described.unknown_tagged_fields = [(messages.JOBS_TAG, b"paused")]
@@ -106,7 +111,7 @@ def _read_topics(
     image = services.metadata.image
     for topic_id, index in sorted(summaries):
         found = image.topics_by_id.get(topic_id)
-        if found is not None and is_allowed(services, context, DESCRIBE_TOPIC, found.name):
+        if found is not None and is_allowed(services, context, TOPIC_PERMISSION, found.name):
             if topic_id not in topics:
                 topics[topic_id] = messages.DescribeShareGroupOffsetsResponseTopic(
                     topic_name=found.name, topic_id=topic_id
@@ -121,7 +126,7 @@ def _requested_topics(
 ) -> Steps[Topics]:
     topics = []
     for topic in requested:
-        code = check(services, context, DESCRIBE_TOPIC, topic.topic_name)
+        code = check(services, context, TOPIC_PERMISSION, topic.topic_name)
         found = None if code else services.metadata.image.topics_by_name.get(topic.topic_name)
         described = messages.DescribeShareGroupOffsetsResponseTopic(
             topic_name=topic.topic_name, topic_id=ZERO_UUID if found is None else found.topic_id

@@ -8,9 +8,12 @@ from __future__ import annotations
 import asyncio
 
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import is_allowed, require
+from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.api_permissions import permission_of
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DESCRIBE_TOPIC, DESCRIBE_TRANSACTIONAL_ID
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transaction_states import (
     DescribeTransactionsRequest,
@@ -18,6 +21,8 @@ from millstream.protocol.messages.transaction_states import (
     TopicData,
     TransactionState,
 )
+
+TRANSACTIONAL_ID_PERMISSION = permission_of(ApiKey.DESCRIBE_TRANSACTIONS, Resource.TRANSACTIONAL_ID)
 
 # After this many transactional ids of one request, the event loop serves other requests.
 IDS_AT_ONCE = 100
@@ -32,21 +37,19 @@ async def handle(
         response.transaction_states.append(await _describe(services, context, transactional_id))
         if not count % IDS_AT_ONCE:
             await asyncio.sleep(0)  # serve other requests
-    return response
+    return await services.slices.run(remove_hidden(services, context, response))
 
 
 async def _describe(services: Services, context: RequestContext, transactional_id: str) -> TransactionState:
-    """Describe one transactional id. Topics that the sender may not describe are omitted."""
     try:
-        require(services, context, DESCRIBE_TRANSACTIONAL_ID, transactional_id)
+        require(services, context, TRANSACTIONAL_ID_PERMISSION, transactional_id)
         described = await services.transactions.describe(transactional_id)
     except KafkaError as error:
         return TransactionState(transactional_id=transactional_id, error_code=error.code)
     transaction = described.transaction
     by_topic: dict[str, list[int]] = {}
     for topic, index in sorted(described.partitions):
-        if is_allowed(services, context, DESCRIBE_TOPIC, topic):
-            by_topic.setdefault(topic, []).append(index)
+        by_topic.setdefault(topic, []).append(index)
     return TransactionState(
         transactional_id=transactional_id,
         transaction_state=transaction.state.kafka_name,

@@ -46,12 +46,14 @@ from millstream.broker.fetching import (
 )
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, permissions_of, require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
 from millstream.broker.partition import IsolationLevel, Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
-from millstream.broker.security import CLUSTER_ACTION, READ_TOPIC
+from millstream.broker.security import CLUSTER_ACTION, Resource
 from millstream.protocol import sliced_decoder
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError, ProtocolError
 from millstream.protocol.fetch_bytes import SplitFetch, fetch_layout
 from millstream.protocol.messages.fetch import (
@@ -60,6 +62,8 @@ from millstream.protocol.messages.fetch import (
     LeaderIdAndEpoch,
     NodeEndpoint,
 )
+
+TOPIC_PERMISSION = permission_of(ApiKey.FETCH, Resource.TOPIC)
 
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
@@ -170,12 +174,12 @@ class _Consumer:
         services, topic = self._services, target.topic
         if isinstance(topic, str):
             if services.authorizer is not None:
-                require(services, self._context, READ_TOPIC, topic)
+                require(services, self._context, TOPIC_PERMISSION, topic)
             return find_by_name(services, topic, target.request.partition)
         if services.authorizer is not None:
             known = services.metadata.image.topics_by_id.get(topic)
             if known is not None:
-                require(services, self._context, READ_TOPIC, known.name)
+                require(services, self._context, TOPIC_PERMISSION, known.name)
         return find_by_id(services, topic, target.request.partition)
 
     def permissions(self) -> object:

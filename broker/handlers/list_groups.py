@@ -5,19 +5,12 @@ v3 is flexible, v4 adds states and a filter for them (KIP-518), v5 does the same
 
 from __future__ import annotations
 
-from operator import attrgetter
-
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import visible
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Operation, Permission, Resource
 from millstream.protocol.messages.groups import ListGroupsRequest, ListGroupsResponse
-
-LIST_GROUP = Permission(Resource.GROUP, Operation.DESCRIBE, or_on_cluster=Operation.DESCRIBE)
 
 
 async def handle(services: Services, context: RequestContext, request: ListGroupsRequest) -> ListGroupsResponse:
     response = await services.groups.administration.list_groups(request)
-    groups = visible(services, context, LIST_GROUP, response.groups, attrgetter("group_id"))
-    response.groups = list(await services.slices.run(groups))
-    return response
+    return await services.slices.run(remove_hidden(services, context, response))

@@ -27,11 +27,13 @@ from functools import partial
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.log import ColdRead, awaited, until_cached
 from millstream.broker.partition import IsolationLevel, Partition, RemoteRecords
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DESCRIBE_TOPIC
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import (
     EARLIEST,
@@ -47,6 +49,8 @@ from millstream.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from millstream.wal import StorageError
+
+TOPIC_PERMISSION = permission_of(ApiKey.LIST_OFFSETS, Resource.TOPIC)
 
 logger = logging.getLogger(__name__)
 
@@ -85,7 +89,7 @@ def handle(services: Services, context: RequestContext, request: ListOffsetsRequ
             answer = ListOffsetsPartitionResponse(partition_index=requested.partition_index)
             topic_response.partitions.append(answer)
             try:
-                require(services, context, DESCRIBE_TOPIC, topic.name)
+                require(services, context, TOPIC_PERMISSION, topic.name)
                 if times_named[topic.name, requested.partition_index] > 1:
                     raise KafkaError(ErrorCode.INVALID_REQUEST, "the request names the partition more than once")
                 yield from until_cached(

@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import is_allowed
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DESCRIBE_TRANSACTIONAL_ID
 from millstream.broker.transactions import TransactionState as State
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.messages.transaction_states import (
@@ -39,7 +38,7 @@ def handle(
             longer_than_ms=request.duration_filter,
             pattern=request.transactional_id_pattern or "",
         ):
-            if found is not None and is_allowed(services, context, DESCRIBE_TRANSACTIONAL_ID, found[0]):
+            if found is not None:
                 transactional_id, transaction = found
                 response.transaction_states.append(
                     ListedTransaction(
@@ -51,4 +50,4 @@ def handle(
             yield
     except KafkaError as error:
         return ListTransactionsResponse(error_code=error.code)
-    return response
+    return (yield from remove_hidden(services, context, response))

@@ -18,8 +18,10 @@ from typing import Any, TypeAlias
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import RequestContext
-from millstream.broker.security import READ_GROUP, READ_TOPIC
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.committed_offsets import (
     OffsetCommitRequest,
@@ -28,6 +30,9 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetCommitResponseTopic,
     TxnOffsetCommitRequest,
 )
+
+GROUP_PERMISSION = permission_of(ApiKey.OFFSET_COMMIT, Resource.GROUP)
+TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_COMMIT, Resource.TOPIC)
 
 TOPIC_ID_MIN_VERSION = 10
 # The most partitions in one call to the coordinator. Larger requests are split, so that they do not block the event
@@ -40,7 +45,7 @@ Committed: TypeAlias = tuple[Any, Any]
 
 async def handle(services: Services, context: RequestContext, request: OffsetCommitRequest) -> OffsetCommitResponse:
     commit = Commit(services, context, request, uses_topic_ids=context.api_version >= TOPIC_ID_MIN_VERSION)
-    await services.slices.run(commit.check(check(services, context, READ_GROUP, request.group_id)))
+    await services.slices.run(commit.check(check(services, context, GROUP_PERMISSION, request.group_id)))
     await commit.run()
     response = OffsetCommitResponse()
     response.topics = await services.slices.run(commit.answer(OffsetCommitResponseTopic, OffsetCommitResponsePartition))
@@ -87,7 +92,7 @@ class Commit:
                 known = image.topics_by_name.get(topic.name)
             denied = refusal
             if topic.name and not refusal:
-                denied = check(self._services, self._context, READ_TOPIC, topic.name)
+                denied = check(self._services, self._context, TOPIC_PERMISSION, topic.name)
             for partition in topic.partitions:
                 key = self._key(topic, partition)
                 if denied:

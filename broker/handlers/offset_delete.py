@@ -8,8 +8,10 @@ from collections.abc import Mapping, Sequence
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import check, require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DELETE_GROUP, READ_TOPIC
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteRequest,
@@ -20,6 +22,9 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetDeleteResponseTopic,
 )
 
+GROUP_PERMISSION = permission_of(ApiKey.OFFSET_DELETE, Resource.GROUP)
+TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_DELETE, Resource.TOPIC)
+
 # The most partitions in one call to the coordinator. Larger requests are split, so that they do not block the event
 # loop.
 PARTITIONS_AT_ONCE = 500
@@ -27,7 +32,7 @@ PARTITIONS_AT_ONCE = 500
 
 async def handle(services: Services, context: RequestContext, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
     """Let the coordinator delete the offsets. Partitions that do not exist get an error instead."""
-    require(services, context, DELETE_GROUP, request.group_id)
+    require(services, context, GROUP_PERMISSION, request.group_id)
     existing, codes = await services.slices.run(_existing(services, context, request.topics))
     # At least one call: the coordinator checks the group even if there is nothing to delete.
     for start in range(0, len(existing) or 1, PARTITIONS_AT_ONCE):
@@ -53,7 +58,7 @@ def _existing(
     existing: dict[tuple[str, int], None] = {}
     codes: dict[tuple[str, int], int] = {}
     for topic in topics:
-        denied = check(services, context, READ_TOPIC, topic.name)
+        denied = check(services, context, TOPIC_PERMISSION, topic.name)
         for partition in topic.partitions:
             if denied:
                 codes[topic.name, partition.partition_index] = denied

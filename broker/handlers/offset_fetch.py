@@ -9,14 +9,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from operator import attrgetter
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
-from millstream.broker.handler_support.access import check, visible
+from millstream.broker.handler_support.access import check
+from millstream.broker.handler_support.api_permissions import permission_of
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.request import RequestContext
-from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.committed_offsets import (
     OffsetFetchRequest,
@@ -30,6 +32,9 @@ from millstream.protocol.messages.committed_offsets import (
     OffsetFetchResponseTopics,
 )
 from millstream.protocol.primitives import ZERO_UUID
+
+GROUP_PERMISSION = permission_of(ApiKey.OFFSET_FETCH, Resource.GROUP)
+TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_FETCH, Resource.TOPIC)
 
 TOP_LEVEL_ERROR_MIN_VERSION = 2
 GROUPS_MIN_VERSION = 8
@@ -72,7 +77,7 @@ async def _fetch(
     """The committed offsets of one group.
 
     If the request names no topics, those that the sender may not describe are omitted."""
-    denied = check(services, context, DESCRIBE_GROUP, group.group_id)
+    denied = check(services, context, GROUP_PERMISSION, group.group_id)
     if denied:
         return OffsetFetchResponseGroup(group_id=group.group_id, error_code=denied)
     refused: list[OffsetFetchResponseTopics] = []
@@ -82,8 +87,7 @@ async def _fetch(
     if response.error_code:
         return response
     if group.topics is None:
-        topics = visible(services, context, DESCRIBE_TOPIC, response.topics, attrgetter("name"))
-        response.topics = list(await services.slices.run(topics))
+        await services.slices.run(remove_hidden(services, context, OffsetFetchResponse(groups=[response])))
         if context.api_version >= TOPIC_ID_MIN_VERSION:
             response.topics = _with_ids(services.metadata.image, response.topics)
     response.topics += refused
@@ -102,7 +106,7 @@ def _resolve(
         name = topic.name if found is None else found.name
         if by_id and found is None:
             refused.append((yield from _refused(topic, ErrorCode.UNKNOWN_TOPIC_ID)))
-        elif denied := check(services, context, DESCRIBE_TOPIC, name):
+        elif denied := check(services, context, TOPIC_PERMISSION, name):
             refused.append((yield from _refused(topic, denied)))
         elif found is not None:
             topic.name, topic.topic_id = found.name, found.topic_id

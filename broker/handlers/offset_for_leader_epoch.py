@@ -13,9 +13,11 @@ import logging
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_name
 from millstream.broker.request import RequestContext
-from millstream.broker.security import Operation, Permission, Resource
+from millstream.broker.security import Resource
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.offset_for_leader_epoch import (
     EpochEndOffset,
@@ -26,7 +28,8 @@ from millstream.protocol.messages.offset_for_leader_epoch import (
 )
 from millstream.wal import StorageError
 
-COMPARE_EPOCHS = Permission(Resource.TOPIC, Operation.DESCRIBE, or_on_cluster=Operation.CLUSTER_ACTION)
+TOPIC_PERMISSION = permission_of(ApiKey.OFFSET_FOR_LEADER_EPOCH, Resource.TOPIC)
+
 logger = logging.getLogger(__name__)
 
 
@@ -48,7 +51,7 @@ def _end_offset(
 ) -> EpochEndOffset:
     answer = EpochEndOffset(partition=requested.partition)
     try:
-        require(services, context, COMPARE_EPOCHS, topic)
+        require(services, context, TOPIC_PERMISSION, topic)
         partition = find_by_name(services, topic, requested.partition)
         error = partition.check_leader(requested.current_leader_epoch)
     except KafkaError as absent:

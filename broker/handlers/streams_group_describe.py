@@ -9,8 +9,8 @@ Not implemented:
 
 from __future__ import annotations
 
-from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.handlers.describe_groups import describe
 from millstream.broker.handlers.streams_group_heartbeat import check_enabled
 from millstream.broker.request import RequestContext
@@ -34,22 +34,9 @@ async def handle(
         services.groups.administration.describe_streams_groups,
         DescribedGroup,
         include_authorized_operations=request.include_authorized_operations,
-        topics_of=_topics,
         check_enabled=check_enabled,
     )
     for group in groups if request.include_topology_description else ():
         if not group.error_code:
             group.topology_description_status = NOT_STORED
-    return StreamsGroupDescribeResponse(groups=groups)
-
-
-def _topics(group: DescribedGroup) -> Steps[set[str]]:
-    """The topics that the application reads, and its internal topics."""
-    topics: set[str] = set()
-    for subtopology in (group.topology and group.topology.subtopologies) or ():
-        topics.update(subtopology.source_topics, subtopology.repartition_sink_topics)
-        topics.update(
-            topic.name for topic in (*subtopology.repartition_source_topics, *subtopology.state_changelog_topics)
-        )
-        yield
-    return topics
+    return await services.slices.run(remove_hidden(services, context, StreamsGroupDescribeResponse(groups=groups)))

@@ -3,83 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import count
-from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
-from support.processes.broker_process import BrokerProcess
-from support.processes.cluster_process import ClusterProcess
-from support.processes.console_client import ConsoleClient, console_url
+from confluent_kafka import Producer
+from support.processes.console_cluster import TIMEOUT_S, SecuredCluster
 from support.processes.raw_client import RawClient
 from support.waiting import wait_until
 
 from millstream.protocol import ErrorCode
 from millstream.protocol.messages.consumer_groups import ConsumerGroupHeartbeatRequest
-from millstream.protocol.messages.topics import CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest
 
 pytestmark = pytest.mark.slow
 
-TIMEOUT_S = 60
-PASSWORD = "secret"
-USERS = "org.apache.kafka.common.security.plain.PlainLoginModule required " + " ".join(
-    f'user_{name}="{PASSWORD}"' for name in ("admin", "alice", "bob")
-)
 # Node 1 has the console.
 OTHER = 2
 each_node = pytest.mark.parametrize("node", [1, OTHER], ids=["own", "other"])
-
-
-class SecuredCluster(ClusterProcess):
-    """Nodes and Kafka clients need no login."""
-
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory, settings={"offsets.topic.num.partitions": "3"})
-
-    def _node(self, node_id: int) -> BrokerProcess:
-        node = super()._node(node_id)
-        node.settings["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-        node.settings["super.users"] = "User:ANONYMOUS;User:admin"
-        if node_id == 1:
-            node.settings["listeners"] += ",SASL_PLAINTEXT://127.0.0.1:0"
-            node.settings |= {
-                "admin.port": "0",
-                "sasl.enabled.mechanisms": "PLAIN",
-                "listener.name.sasl_plaintext.plain.sasl.jaas.config": f"{USERS};",
-            }
-        return node
-
-    def console(self, user: str) -> ConsoleClient:
-        return ConsoleClient(console_url(self.nodes[1].log_path), (user, PASSWORD))
-
-    def allow(self, user: str, operation: str, resource: str, name: str, host: str = "*") -> None:
-        acl = {"principal": f"User:{user}", "host": host, "permission": "allow", "pattern": "literal"}
-        self.console("admin").change("/access/acls", **acl, operation=operation, resource=resource, name=name)
-
-    def create(self, name: str, leader: int) -> str:
-        """A topic with one message."""
-        assignment = CreatableReplicaAssignment(partition_index=0, broker_ids=[leader])
-        topic = CreatableTopic(name=name, num_partitions=-1, replication_factor=-1, assignments=[assignment])
-        with RawClient(self.nodes[1].bootstrap) as client:
-            [created] = client.call(CreateTopicsRequest(topics=[topic], timeout_ms=TIMEOUT_S * 1000), version=7).topics
-        assert created.error_code == ErrorCode.NONE
-        self.wait_until_applied()
-        producer = Producer({"bootstrap.servers": self.bootstrap})
-        producer.produce(name, b"first")
-        assert producer.flush(TIMEOUT_S) == 0
-        return name
-
-    def group_at(self, coordinator: int, prefix: str, topics: list[str]) -> str:
-        """A group with offsets of these topics."""
-        for number in count():
-            name = f"{prefix}-{number}"
-            consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": name})
-            consumer.commit(offsets=[TopicPartition(topic, 0, 0) for topic in topics], asynchronous=False)
-            consumer.close()
-            if self.console("admin").view(f"/groups/{name}")["coordinator"] == coordinator:
-                return name
-            assert number < 20, f"node {coordinator} coordinates no groups"
-        raise AssertionError
 
 
 @pytest.fixture(scope="module")
@@ -131,7 +69,7 @@ def test_visitor_sees_and_changes_only_the_permitted_parts_of_a_group(cluster: S
     assert cluster.console("admin").refusal(f"/groups/{group}")[0] == 404
 
 
-def test_group_of_the_consumer_protocol_is_shown_without_its_hidden_topics(cluster: SecuredCluster) -> None:
+def test_group_of_the_consumer_protocol_is_hidden_if_one_of_its_topics_is(cluster: SecuredCluster) -> None:
     topics = [cluster.create("shown", 1), cluster.create("unshown", 1)]
     group = cluster.group_at(OTHER, "newer", topics)
     joining = ConsumerGroupHeartbeatRequest(
@@ -142,10 +80,36 @@ def test_group_of_the_consumer_protocol_is_shown_without_its_hidden_topics(clust
     cluster.allow("bob", "describe", "group", group)
     cluster.allow("bob", "describe", "topic", "shown")
 
-    shown = cluster.console("bob").view(f"/groups/{group}")
+    bob = cluster.console("bob")
+    assert bob.refusal(f"/groups/{group}") == (403, f"group {group} has topics that you may not describe")
+    assert group not in [each["group"] for each in bob.view("/groups")["groups"]]
 
+    cluster.allow("bob", "describe", "topic", "unshown")
+    shown = bob.view(f"/groups/{group}")
     assert (shown["group_type"], len(shown["members"])) == ("consumer", 1)
-    assert [each["topic"] for each in shown["partitions"]] == ["shown"]
+
+
+@pytest.mark.parametrize(
+    ("user", "quota", "name", "form"),
+    [
+        ("carol", "producer_byte_rate", "messages", {"value": "x" * 1000}),
+        ("dave", "producer_byte_rate", "lines", {"lines": f"{'x' * 100_000}\n" * 9}),
+        ("erin", "consumer_byte_rate", "copies", {"partition": 0, "offset": 0, "to": "of-erin"}),
+    ],
+    ids=["message", "lines", "copy"],
+)
+def test_change_is_complete_and_the_next_one_refused_when_it_exceeds_a_quota(cluster, user, quota, name, form):
+    admin, tenant = cluster.console("admin"), cluster.console(user)
+    path = f"/topics/{cluster.create(f'of-{user}', OTHER)}"
+    cluster.allow(user, "all", "topic", f"of-{user}")
+    admin.change("/access/quotas", user=user, quota=quota, value=1)
+
+    tenant.change(f"{path}/{name}", **form)
+
+    assert tenant.refusal(f"{path}/{name}", form)[0] == 429
+    assert admin.view(path)["summary"]["records"] == (10 if name == "lines" else 2)
+    admin.change("/access/quotas", user=user, quota=quota, value="")
+    tenant.change(f"{path}/{name}", **form)
 
 
 def test_visitor_sees_only_the_permitted_transactions_of_all_nodes(cluster: SecuredCluster) -> None:

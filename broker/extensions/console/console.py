@@ -158,14 +158,7 @@ class Console:
         async def events() -> AsyncIterator[bytes]:
             self._followers += 1
             try:
-                async for event in follow(
-                    find_topic,
-                    query,
-                    visitor.connect,
-                    request.has_client_left,
-                    self._pages.schemas,
-                    visitor.quota_wait_ms,
-                ):
+                async for event in follow(find_topic, query, visitor.connect, request.has_client_left, visitor.schemas):
                     yield event
             finally:
                 self._followers -= 1

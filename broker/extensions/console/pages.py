@@ -57,7 +57,7 @@ from millstream.broker.extensions.console.topics.topic_pages import topic_groups
 from millstream.broker.extensions.console.transactions import transaction_list, transactions_page
 from millstream.broker.metadata import TopicImage
 from millstream.broker.network.http import HttpError
-from millstream.broker.security import READ_TOPIC
+from millstream.broker.security import DESCRIBE_TOPIC, READ_TOPIC
 from millstream.protocol.errors import KafkaError
 
 if TYPE_CHECKING:
@@ -89,9 +89,9 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class _Overview:
-    """A cached overview. It is reused for the user `principal` until the event loop's time `ends_s`."""
+    """A cached overview. It is reused for the same `Visitor.access` until the event loop's time `ends_s`."""
 
-    principal: str
+    access: object
     ends_s: float
     totals: Overview
     behind: HighestLags
@@ -110,9 +110,9 @@ class Visit:
 class Pages:
     def __init__(self, gateway: Gateway) -> None:
         self._gateway = gateway
-        self.can_change, self.slices, self.schemas = gateway.can_change, gateway.slices, gateway.schemas
+        self.can_change, self.slices = gateway.can_change, gateway.slices
         self.duplicates = Duplicates()
-        self.redriver = Redriver(gateway.dead_letters, self.schemas)
+        self.redriver = Redriver()
         self.move_limits = MoveLimits(self.slices)
         self.line_sender = LineSender()
         self.groups = GroupReader(self.slices, gateway.lags)
@@ -179,7 +179,7 @@ class Pages:
                 return await self._topic(self.topic_image(name, visitor), visit)
             case [name, "send"]:
                 topic = self.topic_image(name, visitor)
-                message = await new_message(visitor, topic, query, self.schemas)
+                message = await new_message(visitor, topic, query)
                 return Found([message], partial(sending_page, message))
             case [name, "groups"]:
                 readers = await self.groups.of_topic(visitor, self.topic_image(name, visitor).name)
@@ -286,14 +286,14 @@ class Pages:
     async def _overview(self, visitor: Visitor) -> tuple[Overview, HighestLags]:
         """The totals and the groups with the highest lag. In a large cluster they take long, so they are cached."""
         now_s = asyncio.get_running_loop().time()
-        if self._last is None or now_s > self._last.ends_s or visitor.principal != self._last.principal:
+        if self._last is None or now_s > self._last.ends_s or visitor.access != self._last.access:
             notes: list[str] = []
             totals, behind = await asyncio.gather(
                 self._gateway.totals.overview(visitor), self.groups.highest_lags(visitor, notes)
             )
             totals.problems += notes
             lasts_s = OVERVIEW_AGE_S if totals.partitions > LARGE_CLUSTER else 0
-            self._last = _Overview(visitor.principal, now_s + lasts_s, totals, behind)
+            self._last = _Overview(visitor.access, now_s + lasts_s, totals, behind)
         totals = self._last.totals
         return dataclasses.replace(totals, problems=[*totals.problems]), self._last.behind
 
@@ -322,7 +322,9 @@ class Pages:
         details, messages = await asyncio.gather(
             topic_details(visitor, topic, self._gateway.logs, self.slices), messages_found()
         )
-        details = dataclasses.replace(details, copying=self.duplicates.progress(topic))
+        copying = self.duplicates.progress(topic)
+        if copying is not None and visitor.may(DESCRIBE_TOPIC, copying.source):
+            details = dataclasses.replace(details, copying=copying)
         time = visit.query.get("time", "")
         page = partial(topic_page, details, messages, query, time=time, can_change=self.can_change)
         return Found([details, messages], page, next(iter(refusals), None))
@@ -333,9 +335,7 @@ class Pages:
         """Read one page of messages. Raises HttpError."""
         async with self._readers:
             try:
-                return await read_messages(
-                    topic, query, visitor.connect, has_client_left, self.schemas, visitor.quota_wait_ms
-                )
+                return await read_messages(topic, query, visitor.connect, has_client_left, visitor.schemas)
             except KafkaError as error:  # the regular expression is invalid or takes too long
                 raise HttpError(HTTPStatus.BAD_REQUEST, error.message) from None
 

@@ -75,6 +75,10 @@ class Decoder:
 Schemas = Mapping[SchemaName, Decoder | None]
 
 
+class RefusedSchemas(dict[SchemaName, None]):
+    """The `Schemas` of a user who may not read the registry."""
+
+
 class SchemaCache:
     """Loads and keeps the decoders of schemas.
 
@@ -145,6 +149,8 @@ def decode(data: Framed, side: Side, schemas: Schemas) -> Outcome:
         reason = f"they seem to name the schema {data.schema}, which the registry does not have or did not send"
     elif side == "key" and not data.is_in_header:
         return Outcome()  # no note: the key is probably a binary number that starts with a zero byte
+    elif isinstance(schemas, RefusedSchemas):
+        reason = "they seem to name a schema, but you have no READ permission for the topic _schemas"
     else:
         reason = "they seem to name a schema, but this cluster has no registry (schema.registry.enable)"
     return Outcome(note=f"Some {side}s are not decoded: {reason}.")

@@ -15,6 +15,7 @@ from millstream.broker.coordination import TransactionalProducer
 from millstream.broker.event_loop.slices import Steps, finish
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require
+from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.handler_support.mutation_quota import Mutations
 from millstream.broker.handlers.produce.handover import produce_at_new_leaders
@@ -22,8 +23,9 @@ from millstream.broker.handlers.produce.pending import NO_PROMISE, PendingProduc
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
 from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
-from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, WRITE_TOPIC, WRITE_TRANSACTIONAL_ID
+from millstream.broker.security import CREATE_TOPIC, DESCRIBE_TOPIC, WRITE_TRANSACTIONAL_ID, Resource
 from millstream.broker.transactions import PartitionKey, Unverified, has_several_producers
+from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import LeaderIdAndEpoch, NodeEndpoint
 from millstream.protocol.messages.produce import (
@@ -34,6 +36,8 @@ from millstream.protocol.messages.produce import (
     TopicProduceData,
     TopicProduceResponse,
 )
+
+TOPIC_PERMISSION = permission_of(ApiKey.PRODUCE, Resource.TOPIC)
 
 CURRENT_LEADER_MIN_VERSION = 10
 TOPIC_ID_MIN_VERSION = 13
@@ -86,7 +90,7 @@ def _remove_denied(services: Services, context: RequestContext, request: Produce
                 is_transactional(data.records) for data in topic.partition_data
             ):
                 require(services, context, WRITE_TRANSACTIONAL_ID, request.transactional_id)
-            require(services, context, WRITE_TOPIC, known.name)
+            require(services, context, TOPIC_PERMISSION, known.name)
         except KafkaError as error:
             # The error message names the topic. Hide it from a client that sent an id and may not describe the topic.
             is_visible = known is topic or is_allowed(services, context, DESCRIBE_TOPIC, known.name)

@@ -13,6 +13,7 @@ from typing import Any, Literal, TypeVar
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.extensions.console.access.permissions import permissions_of_topic
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader, PartitionLogs
+from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_SIZES
 from millstream.broker.extensions.console.gateway.visitor import Visitor
 from millstream.broker.extensions.console.topics.retention import Retention, topic_retention
 from millstream.broker.metadata import NO_LEADER, TopicImage
@@ -115,6 +116,8 @@ class TopicDetails:
 
 
 async def topic_list(visitor: Visitor, query: TopicQuery, reader: LogReader, slices: Slices) -> TopicList:
+    if query.sort == "size" and not visitor.may(DESCRIBE_SIZES):
+        query = dataclasses.replace(query, sort="name")
     topics, found = await slices.run(_matching_topics(visitor, query))
     if query.sort in ("records", "size"):
         topics = await slices.run(_largest(topics, await reader.read_for_order(topics), query))
@@ -174,7 +177,7 @@ def _topic_rows(
 ) -> Steps[list[TopicRow]]:
     rows = []
     for topic in topics:
-        rows.append((yield from _topic_row(topic, logs)))
+        rows.append((yield from _topic_row(visitor, topic, logs)))
     sign = -1 if query.is_descending else 1
     if query.sort == "records":
         rows = yield from _first_ones(rows, lambda row: (sign * (row.records or 0), row.name))
@@ -205,7 +208,7 @@ async def topic_details(visitor: Visitor, topic: TopicImage, reader: LogReader, 
 
 
 def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> Steps[TopicDetails]:
-    summary = yield from _topic_row(topic, logs, topic_retention(visitor, topic.name))
+    summary = yield from _topic_row(visitor, topic, logs, topic_retention(visitor, topic.name))
     partitions = []
     for assigned in topic.partitions[:PARTITIONS_MAX]:
         log = logs.found.get((topic.name, assigned.partition))
@@ -217,7 +220,7 @@ def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> 
                 in_sync=assigned.isr,
                 start_offset=None if log is None else log.start_offset,
                 end_offset=None if log is None else log.end_offset,
-                size_bytes=None if log is None else log.size_bytes,
+                size_bytes=log.size_bytes if log is not None and visitor.may(DESCRIBE_SIZES) else None,
             )
         )
         yield
@@ -230,7 +233,9 @@ def _topic_details(visitor: Visitor, topic: TopicImage, logs: PartitionLogs) -> 
     return TopicDetails(summary, partitions, settings, permissions)
 
 
-def _topic_row(topic: TopicImage, logs: PartitionLogs, retention: Retention | None = None) -> Steps[TopicRow]:
+def _topic_row(
+    visitor: Visitor, topic: TopicImage, logs: PartitionLogs, retention: Retention | None = None
+) -> Steps[TopicRow]:
     records = size_bytes = offline = under_replicated = 0
     is_complete = True
     for assigned in topic.partitions:
@@ -248,7 +253,7 @@ def _topic_row(topic: TopicImage, logs: PartitionLogs, retention: Retention | No
         partitions=len(topic.partitions),
         replicas=len(topic.partitions[0].replicas) if topic.partitions else 0,
         records=records if is_complete else None,
-        size_bytes=size_bytes if is_complete else None,
+        size_bytes=size_bytes if is_complete and visitor.may(DESCRIBE_SIZES) else None,
         records_per_second=logs.records_per_second.get(topic.name),
         retention=retention,
         is_internal=topic.internal,

@@ -8,6 +8,4 @@ client could ask for:
 |---|---|
 | `Totals`, `TrafficHistory` | sums over the cluster, without names |
 | `LogReader`, `LagReader` | offsets, sizes and ages, for topics and groups that the visitor was allowed to see |
-| `DeadLetters` | the failed jobs of a group, after it has checked the visitor's permissions |
-| `SchemaCache` | the schemas that the visitor's records name |
 """

@@ -8,15 +8,14 @@ from millstream.broker.extensions.admin.own_node import connect_to_any
 from millstream.broker.extensions.admin.page_slices import PageSlices
 from millstream.broker.extensions.admin.sources import MetricsSources
 from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
-from millstream.broker.extensions.console.gateway.dead_letters import DeadLetters
 from millstream.broker.extensions.console.gateway.partition_logs import LogReader
+from millstream.broker.extensions.console.gateway.quotas import Throttles
 from millstream.broker.extensions.console.gateway.totals import Totals
 from millstream.broker.extensions.console.gateway.traffic import TrafficHistory
 from millstream.broker.extensions.console.gateway.visitor import REGISTRY_TIMEOUT_S, Visitor
 from millstream.broker.extensions.http_logins import HttpLogins
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.network.http import HttpRequest
-from millstream.broker.request import Session, internal_session
 
 
 class Gateway:
@@ -32,12 +31,12 @@ class Gateway:
         self.lags = LagReader(services, connect, self.slices)
         self.totals = Totals(services, self.logs, self.slices)
         self.traffic = TrafficHistory(services, sources.appended, sources.meter.commits)
-        self.schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S)
-        self.dead_letters = DeadLetters(self._visitor(internal_session(services.node_id)))
+        self._schemas = SchemaCache(sources.ask_registry, REGISTRY_TIMEOUT_S)
+        self._throttles = Throttles(services)
 
     async def log_in(self, request: HttpRequest) -> Visitor:
         """The user who sent `request`. Raises HttpError if a login is needed, and the request has no valid one."""
-        return self._visitor(await self._logins.session(request))
-
-    def _visitor(self, session: Session) -> Visitor:
-        return Visitor(self._sources.services, session, self._sources.ask_registry, self._connect_clusters)
+        session, sources = await self._logins.session(request), self._sources
+        return Visitor(
+            sources.services, session, sources.ask_registry, self._connect_clusters, self._schemas, self._throttles
+        )

@@ -1,13 +1,13 @@
 """Checks the permissions of a console user, also for requests that the console sends to other nodes.
 
 Requests for leaders and coordinators on other nodes use the login of this node, so those nodes cannot check the user.
-This module therefore checks such a request before it is sent, and filters its response, by the same rules as the
-request's handler. A request that `permissions_for` has no rule for cannot be sent to another node.
+The console therefore checks such a request before it is sent, and filters its response. The rules are those that the
+handlers use, in `handler_support`. This module only finds the resources that a request names.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from operator import attrgetter
 from typing import TypeVar
@@ -16,18 +16,13 @@ from millstream.broker.client.requests import CONSUMER_REPLICA
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed, require, visible
+from millstream.broker.handler_support.api_permissions import permission_of
+from millstream.broker.handler_support.config_resources import settings_permission
+from millstream.broker.handler_support.hidden_parts import remove_hidden
 from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
 from millstream.broker.security import (
     CLUSTER_NAME,
-    DELETE_GROUP,
-    DESCRIBE_CLUSTER,
-    DESCRIBE_GROUP,
-    DESCRIBE_TOPIC,
-    DESCRIBE_TRANSACTIONAL_ID,
-    READ_GROUP,
-    READ_TOPIC,
-    WRITE_TOPIC,
     Operation,
     Permission,
     Resource,
@@ -45,12 +40,14 @@ from millstream.protocol.messages.replicas import DescribeLogDirsRequest
 from millstream.protocol.messages.streams_groups import StreamsGroupDescribeRequest
 from millstream.protocol.messages.topics import DeleteRecordsRequest
 
-DELETE_RECORDS = Permission(Resource.TOPIC, Operation.DELETE)
-DESCRIBE_NODE_SETTINGS = Permission(Resource.CLUSTER, Operation.DESCRIBE_CONFIGS)
-DESCRIBE_TOPIC_SETTINGS = Permission(Resource.TOPIC, Operation.DESCRIBE_CONFIGS)
+DELETE_RECORDS = permission_of(ApiKey.DELETE_RECORDS, Resource.TOPIC)
+DESCRIBE_SIZES = permission_of(ApiKey.DESCRIBE_LOG_DIRS, Resource.CLUSTER)
+DESCRIBE_NODE_SETTINGS = settings_permission(ResourceType.BROKER, Operation.DESCRIBE_CONFIGS)
+DESCRIBE_TOPIC_SETTINGS = settings_permission(ResourceType.TOPIC, Operation.DESCRIBE_CONFIGS)
+DESCRIBE_GROUP_SETTINGS = settings_permission(ResourceType.GROUP, Operation.DESCRIBE_CONFIGS)
 
 T = TypeVar("T")
-Needed = list[tuple[Permission, str]]
+Named = Mapping[Resource, Sequence[str]]
 
 
 class Permissions:
@@ -76,66 +73,52 @@ class Permissions:
     def visible(self, items: Sequence[T], permission: Permission, name_field: str) -> Steps[list[T]]:
         return list((yield from visible(self._services, self._context, permission, items, attrgetter(name_field))))
 
-    def remove_hidden(self, response: Response) -> Steps[None]:
-        """Remove the groups, transactions and offsets that the user may not describe."""
-        match response:
-            case groups.ListGroupsResponse():
-                response.groups = yield from self.visible(response.groups, DESCRIBE_GROUP, "group_id")
-            case committed_offsets.OffsetFetchResponse():
-                for group in response.groups:
-                    group.topics = yield from self.visible(group.topics, DESCRIBE_TOPIC, "name")
-            case share_groups.DescribeShareGroupOffsetsResponse():
-                for shared in response.groups:
-                    shared.topics = yield from self.visible(shared.topics, DESCRIBE_TOPIC, "topic_name")
-            case transaction_states.ListTransactionsResponse():
-                response.transaction_states = yield from self.visible(
-                    response.transaction_states, DESCRIBE_TRANSACTIONAL_ID, "transactional_id"
-                )
-            case transaction_states.DescribeTransactionsResponse():
-                for state in response.transaction_states:
-                    state.topics = yield from self.visible(state.topics, DESCRIBE_TOPIC, "topic")
+    def remove_hidden(self, response: Response) -> Steps[Response]:
+        return remove_hidden(self._services, self._context, response)
 
 
-def permissions_for(request: Request) -> Needed | None:
-    """Each permission that a request needs, with the name of its resource. None if there is no rule for it."""
+def permissions_for(request: Request) -> list[tuple[Permission, str]] | None:
+    """Each permission that a request needs, with the name of its resource. None if no other node may get it."""
+    if isinstance(request, DescribeConfigsRequest):
+        is_about_nodes = all(each.resource_type == ResourceType.BROKER for each in request.resources)
+        return [(DESCRIBE_NODE_SETTINGS, CLUSTER_NAME)] if is_about_nodes else None
+    api, named = request.__schema__.api, _named_in(request)
+    if api is None or named is None:
+        return None
+    return [(permission_of(api, resource), name) for resource, names in named.items() for name in names]
+
+
+def _named_in(request: Request) -> Named | None:
     match request:
         case ProduceRequest(transactional_id=None):
-            return [(WRITE_TOPIC, each.name) for each in request.topic_data]
-        case FetchRequest() if request.replica_id == CONSUMER_REPLICA:
-            return [(READ_TOPIC, each.topic) for each in request.topics]
-        case ListOffsetsRequest():
-            return [(DESCRIBE_TOPIC, each.name) for each in request.topics]
-        case OffsetForLeaderEpochRequest():
-            return [(DESCRIBE_TOPIC, each.topic) for each in request.topics]
-        case DeleteRecordsRequest():
-            return [(DELETE_RECORDS, each.name) for each in request.topics]
+            return {Resource.TOPIC: [each.name for each in request.topic_data]}
+        case FetchRequest() if request.replica_id != CONSUMER_REPLICA:
+            return None
+        case FetchRequest() | OffsetForLeaderEpochRequest():
+            return {Resource.TOPIC: [each.topic for each in request.topics]}
+        case ListOffsetsRequest() | DeleteRecordsRequest():
+            return {Resource.TOPIC: [each.name for each in request.topics]}
         case DescribeLogDirsRequest():
-            return [(DESCRIBE_CLUSTER, CLUSTER_NAME)]
-        case DescribeConfigsRequest() if all(each.resource_type == ResourceType.BROKER for each in request.resources):
-            return [(DESCRIBE_NODE_SETTINGS, CLUSTER_NAME)]
+            return {Resource.CLUSTER: [CLUSTER_NAME]}
         case transaction_states.DescribeTransactionsRequest():
-            return [(DESCRIBE_TRANSACTIONAL_ID, each) for each in request.transactional_ids]
+            return {Resource.TRANSACTIONAL_ID: request.transactional_ids}
         case transaction_states.ListTransactionsRequest() | groups.ListGroupsRequest():
-            return []
-    return _permissions_for_groups(request)
+            return {}
+    return _named_in_group_request(request)
 
 
-def _permissions_for_groups(request: Request) -> Needed | None:
+def _named_in_group_request(request: Request) -> Named | None:
     match request:
         case groups.DescribeGroupsRequest():
-            return [(DESCRIBE_GROUP, each) for each in request.groups]
+            return {Resource.GROUP: request.groups}
         case ConsumerGroupDescribeRequest() | share_groups.ShareGroupDescribeRequest() | StreamsGroupDescribeRequest():
-            return [(DESCRIBE_GROUP, each) for each in request.group_ids]
+            return {Resource.GROUP: request.group_ids}
         case committed_offsets.OffsetFetchRequest(group_id="") | share_groups.DescribeShareGroupOffsetsRequest():
-            return [(DESCRIBE_GROUP, each.group_id) for each in request.groups]
+            return {Resource.GROUP: [each.group_id for each in request.groups]}
         case groups.DeleteGroupsRequest():
-            return [(DELETE_GROUP, each) for each in request.groups_names]
-        case committed_offsets.OffsetCommitRequest():
-            return [(READ_GROUP, request.group_id), *[(READ_TOPIC, each.name) for each in request.topics]]
-        case committed_offsets.OffsetDeleteRequest():
-            return [(DELETE_GROUP, request.group_id), *[(READ_TOPIC, each.name) for each in request.topics]]
-        case share_groups.AlterShareGroupOffsetsRequest():
-            return [(READ_GROUP, request.group_id), *[(READ_TOPIC, each.topic_name) for each in request.topics]]
-        case share_groups.DeleteShareGroupOffsetsRequest():
-            return [(DELETE_GROUP, request.group_id), *[(READ_TOPIC, each.topic_name) for each in request.topics]]
+            return {Resource.GROUP: request.groups_names}
+        case committed_offsets.OffsetCommitRequest() | committed_offsets.OffsetDeleteRequest():
+            return {Resource.GROUP: [request.group_id], Resource.TOPIC: [each.name for each in request.topics]}
+        case share_groups.AlterShareGroupOffsetsRequest() | share_groups.DeleteShareGroupOffsetsRequest():
+            return {Resource.GROUP: [request.group_id], Resource.TOPIC: [each.topic_name for each in request.topics]}
     return None

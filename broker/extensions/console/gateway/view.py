@@ -11,6 +11,7 @@ from millstream.broker.config.group_configs import DEAD_LETTER_QUEUE
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.extensions.console.gateway.permissions import (
     DELETE_RECORDS,
+    DESCRIBE_GROUP_SETTINGS,
     DESCRIBE_TOPIC_SETTINGS,
     Permissions,
 )
@@ -19,7 +20,6 @@ from millstream.broker.metadata import BrokerRegistration, MetadataImage, TopicI
 from millstream.broker.security import (
     ALTER_CLUSTER,
     DESCRIBE_CLUSTER,
-    DESCRIBE_GROUP,
     DESCRIBE_TOPIC,
     WRITE_TOPIC,
     AuditLog,
@@ -102,7 +102,7 @@ class ClusterView:
 
     def dead_letter_topic(self, group: str) -> str:
         """The name of the group's dead letter topic. Empty if the group does not keep its failed jobs."""
-        self._permissions.require(DESCRIBE_GROUP, group)
+        self._permissions.require(DESCRIBE_GROUP_SETTINGS, group)
         return self._services.metadata.image.resource_configs(ResourceType.GROUP, group).get(DEAD_LETTER_QUEUE, "")
 
     def whole(self, permission: Permission) -> MetadataImage:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 from http import HTTPStatus
 from typing import Any, TypeVar
 
@@ -14,7 +16,10 @@ from millstream.broker.extensions.admin.sources import CallRegistry
 from millstream.broker.extensions.console.connect.connect_clusters import ConnectClusters
 from millstream.broker.extensions.console.gateway.blocking_client import BlockingClient
 from millstream.broker.extensions.console.gateway.permissions import Permissions, permissions_for
+from millstream.broker.extensions.console.gateway.quotas import OVERDRAFT_BYTES_MAX, Allowance, Throttles, Usage
 from millstream.broker.extensions.console.gateway.view import ClusterView
+from millstream.broker.extensions.schemas.value_decoding import RefusedSchemas, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.value_framing import SchemaName
 from millstream.broker.extensions.schemas.value_schemas import AskRegistry
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.calls import call
@@ -25,14 +30,17 @@ from millstream.broker.metadata import SCHEMAS
 from millstream.broker.network import PeerConnection, PeerVersions
 from millstream.broker.network.http import HttpError
 from millstream.broker.request import RequestContext, Session
-from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, WRITE_TOPIC
+from millstream.broker.security import ALTER_CLUSTER, DESCRIBE_CLUSTER, READ_TOPIC, WRITE_TOPIC, Permission
 from millstream.protocol import Request, Response
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 # How long a page of messages waits for the schema registry. After that, it shows the messages without their schemas.
 REGISTRY_TIMEOUT_S = 3.0
+# How often work that waits for a quota checks whether the quota was raised.
+QUOTA_CHECK_S = 1.0
 
+T = TypeVar("T")
 R = TypeVar("R", bound=Response)
 
 
@@ -42,16 +50,30 @@ class Visitor:
     A page needs `may` only to choose what it shows, and `require` only to refuse before the first of several steps."""
 
     def __init__(
-        self, services: Services, session: Session, registry: CallRegistry | None, connectors: ConnectClusters
+        self,
+        services: Services,
+        session: Session,
+        registry: CallRegistry | None,
+        connectors: ConnectClusters,
+        schemas: SchemaCache,
+        throttles: Throttles,
     ) -> None:
         self._services = services
         self._session = session
         self._registry = registry
         self._connectors = connectors
+        self._throttles = throttles
         self._permissions = Permissions(services, session)
         self.principal = session.principal
+        # Equal for two visits that may see the same.
+        self.access: object = session.principal, session.client_host, services.metadata.image.acls
         self.may, self.require = self._permissions.may, self._permissions.require
+        self.schemas = schemas if registry is None else _CheckedSchemas(schemas, self._permissions)
         self.view = ClusterView(services, self._permissions)
+
+    async def permitted(self, items: Sequence[T], permission: Permission, name_field: str) -> list[T]:
+        """Like `may`, for a long list."""
+        return await self._services.slices.run(self._permissions.visible(items, permission, name_field))
 
     async def call(self, request: Request) -> Any:
         """The response of this node's handler, in the newest version. Raises HttpError if it has an error."""
@@ -68,11 +90,14 @@ class Visitor:
 
     def connect(self, node_id: int, client_id: str) -> PeerConnection:
         """A connection for requests that need a certain node, which can be this one. Close it after use."""
-        return _CheckedConnection(self._services, self._session, node_id, client_id)
+        allowance = Allowance(self._throttles, self._session, overdraft_bytes=0)
+        return _CheckedConnection(self._services, self._session, allowance, node_id, client_id)
 
     def blocking_client(self, timeout_s: float) -> Client:
-        """A client for a worker thread, which uses `connect`. Close it after use."""
-        return BlockingClient(self.connect, self._services.node_id, timeout_s)
+        """A client for a worker thread, with the checks of `connect`. Close it after use."""
+        allowance = Allowance(self._throttles, self._session, OVERDRAFT_BYTES_MAX)
+        connect = partial(_CheckedConnection, self._services, self._session, allowance)
+        return BlockingClient(connect, self._services.node_id, timeout_s)
 
     def registry_to_read(self) -> AskRegistry | None:
         """A function that reads from the schema registry. None if the cluster has no registry."""
@@ -100,22 +125,36 @@ class Visitor:
             return await everything_wrong(self._services, context, slices)
         return worst_first(await findings_of_cluster(self._services, context, slices))
 
-    def quota_wait_ms(self, read_bytes: int) -> int:
-        """Charge `read_bytes` to the visitor's fetch quota, and return the throttle time in milliseconds.
+    async def wait_for_quota(self, usage: Usage) -> None:
+        """For work in the background, whose next request would otherwise raise QuotaUsedUp."""
+        while wait_ms := self._throttles.wait_ms(self._session, usage):  # noqa: ASYNC110 - it waits for time to pass
+            await asyncio.sleep(min(wait_ms / 1000, QUOTA_CHECK_S))
 
-        If the result is not 0, the quota is used up. Then do not show the records. The visitor can read them again when
-        this time has passed."""
-        quotas = self._services.quotas
-        return quotas.fetch_throttle_ms(self._session, read_bytes) if quotas.are_set else 0
+
+class _CheckedSchemas(SchemaCache):
+    """The schemas that all visitors share, as long as the registry would give them to this one."""
+
+    def __init__(self, shared: SchemaCache, permissions: Permissions) -> None:
+        super().__init__(None)
+        self._shared = shared
+        self._permissions = permissions
+
+    async def load(self, names: Iterable[SchemaName]) -> Schemas:
+        if self._permissions.may(READ_TOPIC, SCHEMAS):
+            return await self._shared.load(names)
+        return RefusedSchemas.fromkeys(names)
 
 
 class _CheckedConnection(PeerConnection):
-    """Sends the requests of a visitor to one node, by the rules in permissions.py."""
+    """Sends the requests of a visitor to one node, within the permissions and quotas of this user."""
 
-    def __init__(self, services: Services, session: Session, node_id: int, client_id: str) -> None:
+    def __init__(
+        self, services: Services, session: Session, allowance: Allowance, node_id: int, client_id: str
+    ) -> None:
         super().__init__(lambda: None, client_id=client_id, loop=asyncio.get_running_loop())
         self._services = services
         self._session = session
+        self._allowance = allowance
         self._node_id = node_id
         self._permissions = Permissions(services, session)
         self._peer = connect_to_any(services)(node_id, client_id)
@@ -139,7 +178,9 @@ class _CheckedConnection(PeerConnection):
             return await own.send(request, response_type, version=version, timeout_ms=timeout_ms)
         for permission, name in needed:
             self._permissions.require(permission, name, key)
+        self._allowance.admit(request)
         response = await self._peer.send(request, response_type, version=version, timeout_ms=timeout_ms, slices=slices)
+        self._allowance.count(response)
         if services.authorizer is not None:
             await (slices or services.slices).run(self._permissions.remove_hidden(response))
         return response

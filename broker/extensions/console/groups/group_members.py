@@ -43,6 +43,10 @@ class GroupMembers:
     members: Sequence[tuple[MemberView, Sequence[TopicPartition]]]
 
 
+# Stands for a group with topics that the visitor may not describe. The protocol hides its state and its members.
+HIDDEN = GroupMembers("", "", ())
+
+
 async def describe_groups(peer: PeerConnection, names: Sequence[str]) -> Mapping[str, GroupMembers]:
     """The groups that this node coordinates. Raises PeerUnreachable."""
     classic = await peer.send(
@@ -76,6 +80,8 @@ async def _describe_newer(peer: PeerConnection, name: str) -> GroupMembers | Non
             request(group_ids=[name]), response_type, version=DESCRIBE_VERSION, timeout_ms=TIMEOUT_MS
         )
         [group] = response.groups
+        if group.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+            return HIDDEN
         if not group.error_code:
             return _view(protocol, group.group_state, members_of(group, protocol))
     return None

@@ -13,7 +13,7 @@ from millstream.broker.extensions.admin.group_lag import GroupOffsets
 from millstream.broker.extensions.admin.group_metrics import GroupLag, LagReader
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
-from millstream.broker.extensions.console.groups.group_members import GroupMembers, MemberView, describe_groups
+from millstream.broker.extensions.console.groups.group_members import HIDDEN, GroupMembers, MemberView, describe_groups
 from millstream.broker.extensions.console.groups.lag_history import LagHistory
 from millstream.broker.extensions.console.groups.share_offsets import share_offsets
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
@@ -162,24 +162,27 @@ class GroupReader:
         return group, GroupList([group], notes)
 
     async def _find(self, visitor: Visitor, text: str, name: str | None, notes: list[str]) -> list[_Found]:
-        """The groups of all nodes, or only the group `name`."""
+        """The groups of all nodes, or only the group `name`. Raises HttpError if that one is hidden."""
+        hidden: set[str] = set()
 
         async def ask(node_id: int, peer: PeerConnection) -> list[_Found]:
             names = [name] if name is not None else await group_names(visitor, node_id, peer, text)
             if len(names) > GROUPS_MAX:
                 notes.append(f"Only the first {GROUPS_MAX} of {len(names):,} groups of node {node_id} were read.")
-            return await self._describe(visitor, peer, node_id, names[:GROUPS_MAX])
+            described = await describe_groups(peer, names[:GROUPS_MAX]) if names else {}
+            hidden.update(group for group, about in described.items() if about is HIDDEN)
+            shown = {group: about for group, about in described.items() if about is not HIDDEN}
+            return await self._with_offsets(visitor, peer, node_id, shown)
 
         of_nodes = await ask_nodes(visitor.view.active_nodes(), visitor.connect, ask, "The groups", notes)
+        if name in hidden:
+            raise HttpError(HTTPStatus.FORBIDDEN, f"group {name} has topics that you may not describe")
         return sorted((each for found in of_nodes for each in found), key=lambda each: each.offsets.group_id)
 
-    async def _describe(self, visitor: Visitor, peer: PeerConnection, node_id: int, names: list[str]) -> list[_Found]:
-        """The members and offsets of these groups.
-
-        Leaves out groups that another node coordinates, and topics that the visitor may not see."""
-        if not names:
-            return []
-        described = await describe_groups(peer, names)
+    async def _with_offsets(
+        self, visitor: Visitor, peer: PeerConnection, node_id: int, described: Mapping[str, GroupMembers]
+    ) -> list[_Found]:
+        """These groups with their offsets. Leaves out topics that the visitor may not see."""
         found: list[_Found] = []
         for name in [name for name, about in described.items() if about.group_type == SHARE_PROTOCOL]:
             offsets_of_group = await share_offsets(peer, name, len(described[name].members))
@@ -227,7 +230,9 @@ async def group_names(visitor: Visitor, node_id: int, peer: PeerConnection, text
     )
     if node_id == visitor.view.node_id:
         check(response)
-    return sorted(group.group_id for group in response.groups if text.lower() in group.group_id.lower())
+    # A user who may describe the cluster gets the names of all groups, but could not open their pages.
+    groups = await visitor.permitted(response.groups, DESCRIBE_GROUP, "group_id")
+    return sorted(group.group_id for group in groups if text.lower() in group.group_id.lower())
 
 
 def _committed(group: OffsetFetchResponseGroup) -> Steps[dict[TopicPartition, int]]:

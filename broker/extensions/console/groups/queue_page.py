@@ -7,20 +7,25 @@ from __future__ import annotations
 import asyncio
 import shlex
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from http import HTTPStatus
+from itertools import islice
+from typing import TypeVar
 
+from millstream.broker.client.dead_letters import DeadLetterQueue, Outcome
 from millstream.broker.client.errors import ClientError
 from millstream.broker.client.share_groups import Queue, queue_request, read_queue
 from millstream.broker.config.group_configs import PAUSE
 from millstream.broker.extensions.admin.share_lag import DESCRIBE_OFFSETS_VERSION
-from millstream.broker.extensions.console.gateway.dead_letters import DeadLetters
 from millstream.broker.extensions.console.gateway.nodes import ask_nodes
+from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_GROUP_SETTINGS
 from millstream.broker.extensions.console.gateway.visitor import Visitor, refusal
 from millstream.broker.extensions.console.groups.group_views import GroupView
 from millstream.broker.extensions.console.messages.contents import Content, Format, read_side
 from millstream.broker.extensions.console.messages.message_section import content_text, short_text, time_text
+from millstream.broker.extensions.console.own_thread import on_own_thread
 from millstream.broker.extensions.console.rendering.html import Html, address, element, join
 from millstream.broker.extensions.console.rendering.layout import (
     REFRESH_S,
@@ -33,7 +38,6 @@ from millstream.broker.extensions.console.rendering.layout import (
     page,
 )
 from millstream.broker.extensions.console.topics.settings import change_setting
-from millstream.broker.extensions.schemas.value_decoding import SchemaCache
 from millstream.broker.extensions.schemas.value_framing import schema_names
 from millstream.broker.handler_support.end_offsets import TIMEOUT_MS
 from millstream.broker.network import PeerConnection
@@ -52,6 +56,9 @@ CHARACTERS_MAX = 4_000
 # How long a page reads dead letters, and how many pages may read them at the same time.
 READ_S = 3.0
 READERS_MAX = 2
+CLIENT_TIMEOUT_S = 5.0
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +86,8 @@ class QueueView:
     `next_due_ms` is when the next delayed job is due. `failed` are the oldest failed jobs that were not yet written
     back to their topics.
 
-    `dead_letters` is the name of the group's dead letter topic, or empty if the group has none."""
+    `dead_letters` is the name of the group's dead letter topic, or empty if the group has none. Without
+    `are_failed_known`, a note says why the failed jobs are missing."""
 
     group: str
     paused: bool
@@ -93,20 +101,26 @@ class QueueView:
     expired_locks: int = 0
     failed: list[FailedJob] = field(default_factory=list)
     has_more_failed: bool = False
+    are_failed_known: bool = False
     notes: list[str] = field(default_factory=list)
 
 
 class Redriver:
     """Shows and gives back dead letters, and limits how many visitors do so at the same time."""
 
-    def __init__(self, letters: DeadLetters, schemas: SchemaCache) -> None:
-        self._letters = letters
-        self._schemas = schemas
+    def __init__(self) -> None:
         self._running = asyncio.Lock()
         self._readers = asyncio.Semaphore(READERS_MAX)
 
     async def failed(self, visitor: Visitor, view: QueueView) -> None:
         """Add the failed jobs to the view."""
+        if not visitor.may(DESCRIBE_GROUP_SETTINGS, view.group):
+            view.notes.append("You may not see the settings of this group, which say where its failed jobs are.")
+            return
+        view.dead_letters = visitor.view.dead_letter_topic(view.group)
+        if not view.dead_letters:
+            view.are_failed_known = True
+            return
         if not visitor.may(READ_TOPIC, view.dead_letters):
             view.notes.append(f"You may not read the failed jobs in {view.dead_letters}.")
             return
@@ -116,16 +130,19 @@ class Redriver:
         ends_s = time.monotonic() + READ_S
         try:
             async with self._readers:
-                letters = await self._letters.first(visitor, view.group, FAILED_SHOWN + 1, ends_s)
-        except (ClientError, KafkaError) as error:
+                letters = await _with_letters(
+                    visitor, view.group, lambda queue: list(islice(queue.letters(ends_s), FAILED_SHOWN + 1))
+                )
+        except (ClientError, HttpError, KafkaError) as error:
             view.notes.append(f"The failed jobs cannot be read: {error}.")
             return
+        view.are_failed_known = True
         view.has_more_failed = len(letters) > FAILED_SHOWN
         if not view.has_more_failed and time.monotonic() > ends_s:
             view.has_more_failed = True
             view.notes.append(f"There may be more failed jobs: {view.dead_letters} could not be read to its end.")
         records = [letter.record for letter in letters[:FAILED_SHOWN]]
-        known = await self._schemas.load(schema_names(records))
+        known = await visitor.schemas.load(schema_names(records))
 
         def present() -> list[FailedJob]:
             return [
@@ -150,16 +167,35 @@ class Redriver:
         `wanted` names one dead letter. Empty for the first `RETURNED_MAX`. Raises HttpError if none can go back."""
         if self._running.locked():
             raise HttpError(HTTPStatus.CONFLICT, "failed jobs are being given back already. Wait a moment")
+
+        def give(queue: DeadLetterQueue) -> Outcome:
+            chosen = (letter for letter in queue.letters() if wanted in ("", letter.name))
+            return queue.give_back(list(islice(chosen, 1 if wanted else RETURNED_MAX)), lambda _: None)
+
         async with self._running:
             try:
-                outcome = await self._letters.give_back(visitor, group, wanted, 1 if wanted else RETURNED_MAX)
-            except (ClientError, KafkaError) as error:
+                outcome = await _with_letters(visitor, group, give)
+            except KafkaError as error:
+                raise refusal(error.code, f"nothing was given back: {error}") from None
+            except ClientError as error:
                 raise HttpError(HTTPStatus.BAD_REQUEST, f"nothing was given back: {error}") from None
         returned, refused = outcome.returned, [reason for _, reason in outcome.refused]
         if refused:
             raise HttpError(HTTPStatus.BAD_REQUEST, f"given back: {returned}, refused: {len(refused)}. {refused[0]}")
         if not returned:
             raise HttpError(HTTPStatus.BAD_REQUEST, "this job was given back already")
+
+
+async def _with_letters(visitor: Visitor, group: str, work: Callable[[DeadLetterQueue], T]) -> T:
+    """Run `work` on a thread. It sends the requests of `millstream groups redrive`, so it needs the same permissions.
+
+    Raises HttpError, ClientError and KafkaError."""
+    topic = visitor.view.dead_letter_topic(group)
+    if not topic:
+        raise HttpError(HTTPStatus.BAD_REQUEST, f"group {group} does not keep its failed jobs")
+    visitor.require(READ_TOPIC, topic)
+    with closing(visitor.blocking_client(CLIENT_TIMEOUT_S)) as client:
+        return await on_own_thread(lambda: work(DeadLetterQueue(client, group, topic)))
 
 
 async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> QueueView:
@@ -198,7 +234,7 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
         next_due_ms=min(due, default=None),
         in_work=sum(each.in_work for each in found),
         retrying=sum(each.retried for each in found),
-        dead_letters=visitor.view.dead_letter_topic(group.group),
+        dead_letters="",
         now_ms=visitor.view.now_ms(),
         expired_locks=sum(each.expired_locks for each in found),
         notes=[
@@ -214,8 +250,7 @@ async def queue_view(visitor: Visitor, group: GroupView, redriver: Redriver) -> 
         )
     if any(each.may_have_more_delayed for each in found):
         view.notes.append("Some waiting jobs may be delayed: not all due times are read yet.")
-    if view.dead_letters:
-        await redriver.failed(visitor, view)
+    await redriver.failed(visitor, view)
     return view
 
 
@@ -274,12 +309,15 @@ def queue_page(view: QueueView, *, can_change: bool) -> Html:
 
 
 def _failed_count(view: QueueView) -> str:
-    if not view.dead_letters:
+    if not view.dead_letters or not view.are_failed_known:
         return UNKNOWN
     return f"{len(view.failed)}{'+' if view.has_more_failed else ''}"
 
 
 def _failed_section(view: QueueView, *, can_change: bool) -> Iterator[Html]:
+    if not view.are_failed_known:
+        yield element("p", "They are not shown, for the reason above.", class_="empty")
+        return
     if not view.dead_letters:
         text = "This group does not keep its failed jobs. This keeps them from now on:"
         command = (

@@ -27,7 +27,7 @@ from millstream.broker.extensions.console.messages.found_records import (
     Transaction,
     find_records,
 )
-from millstream.broker.extensions.console.messages.topic_client import QuotaWait, TopicClient
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.schemas.value_decoding import Reasons, SchemaCache, Schemas
 from millstream.broker.extensions.schemas.value_framing import SchemaName, schema_names
 from millstream.broker.handler_support.end_offsets import Connect
@@ -162,9 +162,8 @@ async def read_messages(
     connect: Connect,
     has_client_left: Callable[[], bool],
     schemas: SchemaCache,
-    quota_wait_ms: QuotaWait = lambda _: 0,
 ) -> Messages:
-    client = TopicClient(topic, connect, quota_wait_ms)
+    client = TopicClient(topic, connect)
     try:
         reading = _Reading(client, query, has_client_left, schemas)
         await reading.begin(topic)
@@ -181,10 +180,10 @@ async def read_messages(
 
 
 async def read_record(topic: TopicImage, partition: int, offset: int, connect: Connect) -> Record | None:
-    """The record at `offset`. None if it is gone, or if the partition cannot be read."""
+    """The record at `offset`. None if it is gone, or if the partition cannot be read. Raises HttpError."""
     client = TopicClient(topic, connect)
     try:
-        fetched = await client.fetch(partition, offset)
+        fetched = await client.fetch_within_quota(partition, offset)
     finally:
         client.close()
     part = await asyncio.to_thread(find_records, fetched or Fetched(b""), partition, offset, offset + 1, Selection())

@@ -33,7 +33,7 @@ from millstream.broker.extensions.console.parameters import headers_of, whole_nu
 from millstream.broker.extensions.console.rendering.html import Html, address, element
 from millstream.broker.extensions.console.rendering.layout import form, labelled, page, partition_field, select
 from millstream.broker.extensions.schemas.record_lines import Encoders
-from millstream.broker.extensions.schemas.value_decoding import Decoder, SchemaCache, Schemas
+from millstream.broker.extensions.schemas.value_decoding import Decoder, Schemas
 from millstream.broker.extensions.schemas.value_encoding import Encoder
 from millstream.broker.extensions.schemas.value_framing import (
     HEADERS,
@@ -83,12 +83,7 @@ class NewMessage:
     notes: list[str] = field(default_factory=list)
 
 
-async def new_message(
-    visitor: Visitor,
-    topic: TopicImage,
-    parameters: Mapping[str, str],
-    cache: SchemaCache,
-) -> NewMessage:
+async def new_message(visitor: Visitor, topic: TopicImage, parameters: Mapping[str, str]) -> NewMessage:
     """The initial fields of the page for a new message.
 
     With `partition` and `offset`, they have that message's content."""
@@ -104,7 +99,7 @@ async def new_message(
     if partition is None or offset is None:
         return view
     record = await _existing(visitor, topic, partition, offset)
-    schemas = await cache.load(schema_names([record]))
+    schemas = await visitor.schemas.load(schema_names([record]))
     (key, view.key_format), (value, view.value_format) = [
         await asyncio.to_thread(_typeable, record, side, schemas) for side in SIDES
     ]

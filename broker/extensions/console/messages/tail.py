@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from millstream.broker.extensions.console.messages.found_records import FoundRecord
 from millstream.broker.extensions.console.messages.message_section import message_row
 from millstream.broker.extensions.console.messages.messages import MessageQuery, Search, positions_text, present
-from millstream.broker.extensions.console.messages.topic_client import QuotaWait, TopicClient
+from millstream.broker.extensions.console.messages.topic_client import TopicClient
 from millstream.broker.extensions.console.rendering.html import join
 from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.extensions.schemas.value_decoding import SchemaCache, Schemas
@@ -46,7 +46,6 @@ async def follow(
     connect: Connect,
     has_client_left: Callable[[], bool],
     schemas: SchemaCache,
-    quota_wait_ms: QuotaWait,
 ) -> AsyncIterator[bytes]:
     clock = asyncio.get_running_loop().time
     positions = dict(query.since)
@@ -60,7 +59,7 @@ async def follow(
                 # Use a new client at the start, after the topic's metadata has changed, and after a failed request.
                 if client is not None:
                     client.close()
-                client = TopicClient(topic, connect, quota_wait_ms)
+                client = TopicClient(topic, connect)
                 await _skip_deleted(client, positions)
             found, left_out = await _new_messages(client, query, search, positions)
             skipped += left_out

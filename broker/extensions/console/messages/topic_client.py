@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from millstream.broker.client.producer import STRONGER_COMPRESSION
 from millstream.broker.client.requests import delete_records_request, list_offsets_request, produce_request
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.extensions.console.gateway.quotas import QuotaUsedUp
 from millstream.broker.extensions.console.messages.found_records import Fetched
+from millstream.broker.extensions.console.rendering.layout import as_sentence
 from millstream.broker.handler_support.end_offsets import (
     CONSUMER,
     LIST_OFFSETS_VERSION,
@@ -37,17 +39,13 @@ FETCH_BYTES = 256 * 1024
 TIMEOUT_MS = 5_000
 
 R = TypeVar("R", bound=Response)
-QuotaWait = Callable[[int], int]
 
 
 class TopicClient:
-    """A client for one topic. `notes` say what is missing in its results, and why. Close the client after use.
+    """A client for one topic. `notes` say what is missing in its results, and why. Close the client after use."""
 
-    `quota_wait_ms` charges fetched bytes to the visitor's quota, and returns the throttle time."""
-
-    def __init__(self, topic: TopicImage, connect: Connect, quota_wait_ms: QuotaWait = lambda _: 0) -> None:
+    def __init__(self, topic: TopicImage, connect: Connect) -> None:
         self.topic = topic
-        self._quota_wait_ms = quota_wait_ms
         self._connect = connect
         self._peers: dict[int, PeerConnection] = {}
         self._lost: set[int] = set()
@@ -88,6 +86,14 @@ class TopicClient:
     async def fetch(self, partition: int, offset: int) -> Fetched | None:
         """Batches from `offset` on. The first one can begin earlier, and the last one can be incomplete. Empty at the
         end of the log, and None if the partition cannot be read."""
+        try:
+            return await self.fetch_within_quota(partition, offset)
+        except QuotaUsedUp as error:
+            self._note(as_sentence(str(error)))
+            return None
+
+    async def fetch_within_quota(self, partition: int, offset: int) -> Fetched | None:
+        """Like `fetch`, but raises QuotaUsedUp."""
         committed = await self._fetch(partition, offset, IsolationLevel.READ_COMMITTED)
         if committed is None or committed.data:
             return committed
@@ -108,10 +114,6 @@ class TopicClient:
         for topic in [] if response is None else response.responses:
             for found in topic.partitions:
                 if not self._is_readable(partition, found.error_code):
-                    return None
-                wait_ms = self._quota_wait_ms(len(found.records or b""))
-                if wait_ms:
-                    self._note(f"Your quota for reading is used up. Try again in {wait_ms / 1000:.0f} seconds.")
                     return None
                 aborted = found.aborted_transactions or ()
                 return Fetched(found.records or b"", aborted if isolation is IsolationLevel.READ_COMMITTED else None)

@@ -21,6 +21,7 @@ from millstream.broker.client.resumable_producer import next_batch
 from millstream.broker.event_loop.background import growing_pause_s
 from millstream.broker.extensions.console.cluster.cluster_views import DuplicateProgress
 from millstream.broker.extensions.console.gateway.permissions import DESCRIBE_TOPIC_SETTINGS
+from millstream.broker.extensions.console.gateway.quotas import Usage
 from millstream.broker.extensions.console.gateway.visitor import Visitor, check
 from millstream.broker.extensions.console.messages.found_records import Fetched, Part, Selection, find_records
 from millstream.broker.extensions.console.messages.topic_client import TopicClient
@@ -51,6 +52,8 @@ ATTEMPTS_MAX = 10
 PAUSE_S, PAUSE_S_MAX = 0.2, 5.0
 # The timeout of the client that writes the duplicate, for each request and for its retries.
 WRITE_TIMEOUT_S = 30.0
+# After each step, copying pauses for as long as the step took, up to this time. The step may have waited for a quota.
+STEP_PAUSE_S_MAX = 1.0
 # Settings that the duplicate does not get, because their values name partitions and nodes of the original topic.
 OMITTED_SETTINGS = ("leader.replication.throttled.replicas", "follower.replication.throttled.replicas")
 
@@ -188,18 +191,19 @@ class _Duplicate:
             if part.notes:
                 raise _Stopped(f"partition {partition}: {part.notes[0]}")
             for records in batches:
+                await self._visitor.wait_for_quota(Usage.WRITING)
                 if self._visitor.view.topic_with_id(self.target_id) is None:
                     raise _Stopped("a topic was deleted")
                 await on_own_thread(partial(self._write, partition, records, compression))
             self.progress.done += part.next_offset - offset
             offset = part.next_offset
-            quota_wait_s = self._visitor.quota_wait_ms(part.size_bytes) / 1000
-            await asyncio.sleep(max(quota_wait_s, self._clock() - began_s))
+            await asyncio.sleep(min(self._clock() - began_s, STEP_PAUSE_S_MAX))
 
     async def _fetch(self, partition: int, offset: int, end: int) -> Fetched:
         """Batches from `offset` on, or from the first one that retention has left."""
 
         async def fetch(client: TopicClient) -> Fetched | None:
+            await self._visitor.wait_for_quota(Usage.READING)
             fetched = await client.fetch(partition, offset)
             if fetched is None:
                 start = (await client.offsets([partition], EARLIEST)).get(partition, offset)
