@@ -10,7 +10,7 @@ from millstream.broker.config import topic_value
 from millstream.broker.event_loop.slices import Slices
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import is_allowed
-from millstream.broker.handler_support.other_nodes import ask_node, other_nodes
+from millstream.broker.handler_support.other_nodes import other_nodes, request_of_node
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import (
     HEALTH_TAG,
@@ -25,6 +25,7 @@ from millstream.broker.health.findings import (
 from millstream.broker.health.quorum import QuorumState, quorum_state
 from millstream.broker.metadata import MetadataImage
 from millstream.broker.metadata.topic_names import CLUSTER_METADATA
+from millstream.broker.network import PeerUnreachable
 from millstream.broker.request import RequestContext, internal_session
 from millstream.broker.security import DESCRIBE_GROUP, DESCRIBE_TOPIC
 from millstream.protocol.api_keys import ApiKey
@@ -112,22 +113,23 @@ async def _findings_of_nodes(services: Services) -> list[Finding]:
 async def _ask(services: Services, node_id: int) -> list[Finding]:
     request = DescribeClusterRequest()
     request.unknown_tagged_fields = [(HEALTH_TAG, NODE)]
-    response = await ask_node(
-        services,
-        node_id,
-        request,
-        DescribeClusterResponse,
-        client_id=CLIENT_ID,
-        version=0,
-        timeout_ms=ANSWER_TIMEOUT_MS,
-    )
-    if response is None:
+    try:
+        response = await request_of_node(
+            services,
+            node_id,
+            request,
+            DescribeClusterResponse,
+            client_id=CLIENT_ID,
+            version=0,
+            timeout_ms=ANSWER_TIMEOUT_MS,
+        )
+    except PeerUnreachable as error:
         return [
             Finding(
                 Kind.NODE_SILENT,
                 Severity.WARNING,
                 f"Node {node_id} does not answer",
-                "Look at its log, and at its network.",
+                f"Look at its log, and at its network. Node {services.node_id} saw: {error}.",
                 node_id,
             )
         ]

@@ -10,7 +10,7 @@ from __future__ import annotations
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import require
-from millstream.broker.health.quorum import second_processes_field, unreadable_field
+from millstream.broker.health.quorum import may_run_field, second_processes_field, unreadable_field
 from millstream.broker.metadata.topic_names import CLUSTER_METADATA
 from millstream.broker.request import RequestContext
 from millstream.broker.security import DESCRIBE_CLUSTER
@@ -69,6 +69,7 @@ def _metadata_partition(services: Services) -> DescribeQuorumResponsePartitionDa
     partition.unknown_tagged_fields = [
         *unreadable_field(services.brokers.unreadable_partitions()),
         *second_processes_field(services.voters.second_processes()),
+        *may_run_field(status.peers.keys() - services.quorum.watch.lost - {services.node_id}),
     ] or None
     now_ms = services.clock.now_ms()
     for node_id, peer in sorted(status.peers.items()):

@@ -28,6 +28,8 @@ from millstream.broker.metadata import (
 # config/group_configs.py.
 PAUSE = "share.delivery.pause"
 
+_CHECK_SILENT = "Its process was not seen to end. Check its host, its network and its log."
+
 
 @dataclass(frozen=True, slots=True)
 class PartitionRules:
@@ -70,12 +72,12 @@ _OF_PARTITIONS_WITH_LEADER = {
     Kind.PARTITIONS_UNDER_MIN_ISR: (
         Severity.CRITICAL,
         "Below min.insync.replicas, so that writes with acks=all fail",
-        "Start the missing nodes.",
+        "Bring the missing nodes back.",
     ),
     Kind.PARTITIONS_UNDER_REPLICATED: (
         Severity.WARNING,
         "Not fully replicated",
-        "Wait if a node has just started. Otherwise start the missing nodes.",
+        "Wait if a node has just started. Otherwise bring the missing nodes back.",
     ),
 }
 
@@ -85,6 +87,7 @@ def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: Pa
     found: dict[_Problem, _Group] = {}
     assigned: set[int] = set()
     unreadable = frozenset() if quorum is None else quorum.unreadable
+    may_run = frozenset(image.brokers) if quorum is None else quorum.may_run
     for topic in image.topics_by_name.values():
         minimum = rules.min_isr_of(topic.name)
         is_named = rules.may_name(topic.name)
@@ -102,11 +105,11 @@ def cluster_findings(image: MetadataImage, quorum: QuorumState | None, rules: Pa
     missing = {broker.node_id for broker in image.brokers.values() if broker.fenced} | (assigned - image.brokers.keys())
     findings = [
         *controller_findings(quorum, machine_count=len(image.machines_of(image.brokers))),
-        *map(_unavailable, sorted(missing)),
+        *(_unavailable(node_id, may_run) for node_id in sorted(missing)),
         *(_started_twice(*each) for each in (() if quorum is None else quorum.second_processes)),
     ]
     for problem in sorted(found):
-        findings.append(_of_partitions(problem, found[problem]))
+        findings.append(_of_partitions(problem, found[problem], may_run))
         yield
     findings += _paused_groups(image, rules)
     return findings
@@ -154,7 +157,7 @@ def _problem_of(image: MetadataImage, partition: PartitionImage, min_isr: int, i
     return None if replicas <= set(partition.isr) else _Problem(Kind.PARTITIONS_UNDER_REPLICATED)
 
 
-def _of_partitions(problem: _Problem, group: _Group) -> Finding:
+def _of_partitions(problem: _Problem, group: _Group, may_run: frozenset[int]) -> Finding:
     names, count = tuple(group.names), group.count
     if problem.kind is not Kind.PARTITIONS_OFFLINE:
         return Finding(problem.kind, *_OF_PARTITIONS_WITH_LEADER[problem.kind], partitions=names, count=count)
@@ -164,7 +167,8 @@ def _of_partitions(problem: _Problem, group: _Group) -> Finding:
     nodes = sorted(replica.node_id for replica in complete or problem.awaited)
     node = f"node {' or '.join(map(str, nodes))}" if nodes else "another node"
     if complete or not nodes:
-        until, advice = f"{node} is back", f"Start {node}."
+        until = f"{node} is back"
+        advice = f"Start {node}." if may_run.isdisjoint(nodes) else f"Bring {node} back."
     else:
         until = f"{node} has all their records again"
         advice = f"Start {node} with its former data directory, or restore their files there."
@@ -214,11 +218,14 @@ def _argument(name: str) -> str:
     return f"{topic}:{partition}"
 
 
-def _unavailable(node_id: int) -> Finding:
+def _unavailable(node_id: int, may_run: frozenset[int]) -> Finding:
+    problem = f"Node {node_id} is not available"
+    if node_id in may_run:
+        return Finding(Kind.NODE_UNAVAILABLE, Severity.WARNING, problem, _CHECK_SILENT, node_id)
     return Finding(
         Kind.NODE_UNAVAILABLE,
         Severity.WARNING,
-        f"Node {node_id} is not available",
+        problem,
         "Start it. If it is gone for ever, move its partitions to other nodes, and remove it from the cluster:",
         node_id,
         command=f"millstream cluster unregister {node_id}",
@@ -241,14 +248,18 @@ def controller_findings(quorum: QuorumState | None, *, machine_count: int) -> It
             Kind.NO_CONTROLLER,
             Severity.CRITICAL,
             "No controller is active, so topics and leaders cannot change",
-            "Start a majority of the controllers.",
+            "Check that a majority of the controllers runs, and that the nodes reach each other.",
         )
         return
     for node_id in sorted(quorum.voters - quorum.available):
+        problem = f"Controller {node_id} does not receive the metadata log"
+        if node_id in quorum.may_run:
+            yield Finding(Kind.CONTROLLER_BEHIND, Severity.WARNING, problem, _CHECK_SILENT, node_id)
+            continue
         yield Finding(
             Kind.CONTROLLER_BEHIND,
             Severity.WARNING,
-            f"Controller {node_id} does not receive the metadata log",
+            problem,
             "Start it. If it is gone for ever, add another controller, and then remove this one from the quorum:",
             node_id,
             command=f"millstream quorum remove {node_id}",
@@ -260,7 +271,7 @@ def controller_findings(quorum: QuorumState | None, *, machine_count: int) -> It
         reason = f"only {available} of {voters} are available" if available < voters else f"there are only {voters}"
         if voters == 1:
             reason = "there is only one"
-        advice = "Start the missing ones." if available < voters else "Add controllers until there are three:"
+        advice = "Bring the missing ones back." if available < voters else "Add controllers until there are three:"
         yield Finding(
             Kind.NO_SPARE_CONTROLLER,
             Severity.WARNING,

@@ -1,10 +1,11 @@
 """What only the active controller knows: the voters, damaged partitions, and nodes that were started twice.
 
-The DescribeQuorum response reports the damaged partitions and the duplicate nodes in tagged fields, in its entry for
-the metadata log. Kafka numbers its tags from 0, so Millstream's start at 10000:
+The DescribeQuorum response reports what Kafka lacks in tagged fields, in its entry for the metadata log.
+Kafka numbers its tags from 0, so Millstream's start at 10000:
 
     10000: partitions whose replicas are all damaged. For each one, the topic id and the partition index (32 bits)
     10001: second processes of nodes, as MessagePack. For each one, the node id and the address
+    10002: nodes that may run, because they have not refused a connection. Their ids, as MessagePack
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ LAG_MAX = 100
 SILENCE_MS_MAX = 5_000
 UNREADABLE_TAG = 10_000
 SECOND_PROCESSES_TAG = 10_001
+MAY_RUN_TAG = 10_002
 # The most unreadable partitions that a DescribeQuorum response lists.
 UNREADABLE_MAX = 1_000
 
@@ -37,13 +39,15 @@ class QuorumState:
     `available` voters answer, and have all entries or nearly all.
 
     `unreadable`: (topic id, partition index) of each leaderless partition that no running node could open.
-    `second_processes`: node id and address of processes that cannot join, because another one has the same id."""
+    `second_processes`: node id and address of processes that cannot join, because another one has the same id.
+    `may_run`: nodes whose process was not seen to end. If one is missing, its network may be the cause."""
 
     leader_id: int
     voters: frozenset[int]
     available: frozenset[int]
     unreadable: frozenset[tuple[bytes, int]] = frozenset()
     second_processes: tuple[tuple[int, str], ...] = ()
+    may_run: frozenset[int] = frozenset()
 
     @property
     def spare(self) -> int:
@@ -77,6 +81,7 @@ def quorum_state(described: DescribeQuorumResponsePartitionData) -> QuorumState:
         frozenset(available),
         frozenset(_PARTITION.iter_unpack(packed[: len(packed) // _PARTITION.size * _PARTITION.size])),
         () if second is None else msgspec.msgpack.decode(second, type=tuple[tuple[int, str], ...]),
+        msgspec.msgpack.decode(tagged[MAY_RUN_TAG], type=frozenset[int]) if MAY_RUN_TAG in tagged else frozenset(),
     )
 
 
@@ -88,6 +93,10 @@ def unreadable_field(partitions: Iterable[tuple[bytes, int]]) -> list[tuple[int,
 
 def second_processes_field(addresses: Mapping[int, str]) -> list[tuple[int, bytes]]:
     return [(SECOND_PROCESSES_TAG, msgspec.msgpack.encode(sorted(addresses.items())))] if addresses else []
+
+
+def may_run_field(node_ids: Set[int]) -> list[tuple[int, bytes]]:
+    return [(MAY_RUN_TAG, msgspec.msgpack.encode(sorted(node_ids)))] if node_ids else []
 
 
 def _is_near(voter: ReplicaState, high_watermark: int) -> bool:

@@ -77,7 +77,7 @@ def test_controller_that_hangs_counts_as_failed(cluster, capfd):
         wait_until(lambda: "1 of 3 controllers would be left" in check(cluster, 1, "safe-to-stop"))
         code, shown = health(cluster, capfd)
         assert code == 1
-        assert "Controller 3 does not receive the metadata log." in shown
+        assert "Controller 3 does not receive the metadata log. Its process was not seen to end." in shown
         assert "No controller may fail now, because only 2 of 3 are available." in shown
     wait_until(lambda: check(cluster, 1, "safe-to-stop") == "")
 

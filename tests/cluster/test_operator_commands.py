@@ -95,7 +95,7 @@ def test_health_names_the_worst_problem_of_each_partition(cluster: ClusterProces
     assert (problems["under_replicated"], problems["under_min_isr"]) == (["three-0"], ["two-0"])
     assert len(problems["offline"]) == 1
     shown = millstream("cluster", "health", code=1)
-    assert "Node 3 is not available." in shown
+    assert "Node 3 is not available. Start it." in shown
     assert re.search(r"so that writes with acks=all fail \(\d+ partitions?\): .*\btwo-0\b", shown)
     cluster.start_stopped_nodes()
     health_after(millstream, lambda found: found["healthy"], code=0)

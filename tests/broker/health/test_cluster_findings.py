@@ -10,7 +10,7 @@ from millstream.broker.event_loop.slices import finish
 from millstream.broker.extensions.admin.safe_to_stop import nodes_that_stop_with, partitions_that_need, why_quorum_needs
 from millstream.broker.health.cluster import PartitionRules, cluster_findings
 from millstream.broker.health.findings import HEALTH_TAG, Finding, Kind, encode_findings, findings_in
-from millstream.broker.health.quorum import QuorumState, quorum_state, unreadable_field
+from millstream.broker.health.quorum import QuorumState, may_run_field, quorum_state, unreadable_field
 from millstream.broker.metadata import (
     NO_LEADER,
     RESOURCE_GROUP,
@@ -56,6 +56,16 @@ def test_partition_without_leader_names_the_awaited_node_and_the_command_that_ac
         "If that is impossible, this elects a replica that may lack records: "
         "millstream partitions elect-leaders orders:0 --unclean",
     ]
+
+
+def test_node_that_is_only_silent_is_not_to_be_started_or_removed():
+    described = DescribeQuorumResponsePartitionData(leader_id=1, unknown_tagged_fields=may_run_field({2, 3}))
+    seen = replace(quorum_state(described), voters=THREE.voters, available=frozenset({1, 3}))
+
+    found = found_in(image(((2,), (2,), NO_LEADER), ((1, 2, 3), (1, 3), 1), ((1, 2), (1,), 1), fenced=[2]), seen)
+
+    assert sum("its network" in each.advice for each in found) == 2
+    assert not any(each.command or "start " in each.advice.lower() for each in found)
 
 
 def test_no_unclean_election_is_offered_without_another_replica():
