@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, TypeVar
 
 from millstream.broker.client.connection import CLIENT_ID, Address, Connection
+from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, TimedOut, UnknownTopic, Unreachable, check
 from millstream.protocol import ApiKey, ErrorCode, KafkaError, Request, Response, TopicPartition
 from millstream.protocol.messages.find_coordinator import (
@@ -77,6 +78,8 @@ class Client:
         # Whether this client has ever connected to a broker. Until it has, connection errors are not retried, because
         # the address is probably wrong.
         self._has_connected = False
+        # The address that `any` reached last. It is tried first, because each silent one costs a timeout.
+        self._preferred: list[Address] = []
         # The last error of the action that is being retried, and when the first one came. Other threads may read it.
         self.retrying: Failure | None = None
         # Brokers that accepted no connection, and when they are tried again.
@@ -119,11 +122,14 @@ class Client:
             return next(iter(self._connections.values()))
         failures: list[Unreachable] = []
         # Brokers known from metadata are tried too, in case all bootstrap servers have stopped.
-        for address in dict.fromkeys([*self._bootstrap.addresses, *self._brokers.values()]):
+        for address in dialer.as_looked_up([*self._preferred, *self._bootstrap.addresses, *self._brokers.values()]):
             try:
-                return self._connect(address)
+                connection = self._connect(address)
             except Unreachable as error:
                 failures.append(error)
+            else:
+                self._preferred = [address]
+                return connection
         raise type(failures[0])("; ".join(dict.fromkeys(map(str, failures))))
 
     def broker(self, node_id: int) -> Connection:
@@ -190,6 +196,8 @@ class Client:
                     if isinstance(error, KafkaError):
                         self._leaders.clear()
                         may_pass = error.code.retriable
+                        if may_pass and any(each.has_moved() for each in self._connections.values()):
+                            self.disconnect()
                     else:
                         self.disconnect()
                         may_pass = self._has_connected and not isinstance(error, TimedOut)

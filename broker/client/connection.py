@@ -10,7 +10,9 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from millstream.broker.client.dialing import dialer
 from millstream.broker.client.errors import ClientError, LoginRefused, NoBroker, TimedOut, Unreachable
+from millstream.broker.platform.keepalive import keep_alive, limit_retransmissions
 from millstream.protocol import ApiKey, ErrorCode, ProtocolError, Request, Response, decode, encode
 from millstream.protocol.api_keys import PrivateApiKey
 from millstream.protocol.framing import frame
@@ -28,6 +30,10 @@ AnyApi = ApiKey | PrivateApiKey
 
 CLIENT_ID = "millstream-cli"
 CONNECT_TIMEOUT_S = 10.0
+# A connection counts as lost if the broker's host acknowledges nothing for this time. A busy broker's host still does.
+UNACKNOWLEDGED_S_MAX = 12
+# A request of this size fits into the socket buffer of any broker.
+SMALL_REQUEST_BYTES_MAX = 32 * 1024
 # How much longer a response may take when the client has exceeded a quota.
 THROTTLE_S_MAX = 300.0
 
@@ -43,6 +49,9 @@ R = TypeVar("R", bound=Response)
 class Connection:
     """A connection for one thread, with one request in flight."""
 
+    # The host that was connected to. Empty without a TCP connection.
+    _host = ""
+
     def __init__(
         self,
         host: str,
@@ -57,6 +66,7 @@ class Connection:
 
         `connected` is a socket that needs no login, and is used instead of a new one."""
         self.address = f"{host}:{port}"
+        self._host = "" if connected else host
         self._client_id = client_id
         self._correlation_id = 0
         self._timeout_s = timeout_s
@@ -64,6 +74,7 @@ class Connection:
         self._muted_until_s = 0.0
         self._socket = connected or open_socket((host, port), timeout_s, security, client_id=client_id)
         self._socket.settimeout(timeout_s)
+        limit_retransmissions(self._socket, UNACKNOWLEDGED_S_MAX)
         # Minimum and maximum supported version, by API key.
         self.api_versions = _api_versions(self._exchange, self.address)
 
@@ -102,6 +113,13 @@ class Connection:
         with _lost(self.address):
             _write(self._socket, request, self._next_header(request, version))
 
+    def has_moved(self) -> bool:
+        """Whether the broker's name has other addresses by now, so that this connection may lead to another broker."""
+        try:
+            return bool(self._host) and dialer.has_moved(self._host, self._socket.getpeername()[0])
+        except OSError:
+            return False  # the connection is lost, which its next request reports
+
     def interrupt(self) -> None:
         """End the request that another thread waits for. It raises Unreachable there."""
         with suppress(OSError):
@@ -124,12 +142,11 @@ def open_socket(
 ) -> socket.socket:
     """Connect to a broker, with TLS and a login if `security` has them."""
     try:
-        connected = socket.create_connection(address, min(timeout_s, CONNECT_TIMEOUT_S))
-    except (OSError, UnicodeError) as error:
-        # A UnicodeError means that no host can have this name.
-        reason = "invalid host name" if isinstance(error, UnicodeError) else error.strerror or error
-        raise NoBroker(f"cannot connect to a broker at {_text(address)} ({reason})") from None
+        connected = dialer.connect(address, min(timeout_s, CONNECT_TIMEOUT_S))
+    except OSError as error:
+        raise NoBroker(f"cannot connect to a broker at {_text(address)} ({error.strerror or error})") from None
     connected.settimeout(timeout_s)
+    keep_alive(connected, UNACKNOWLEDGED_S_MAX)
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if security is not None and security.context is not None:
         connected = _encrypted(connected, security.context, address)
@@ -214,6 +231,9 @@ def _write(connected: socket.socket, request: Request, header: RequestHeader) ->
         raise ClientError("a number is too large for Kafka's protocol") from None
     except UnicodeEncodeError:  # the message omits the text, which may be a secret
         raise ClientError("a name or value is not UTF-8 text") from None
+    if header.api_key == ApiKey.PRODUCE or len(data) > SMALL_REQUEST_BYTES_MAX:
+        # These can fill the buffers of a broker that throttles this client. Its host then takes no bytes for long.
+        limit_retransmissions(connected, 0)
     connected.sendall(frame(encode_request_header(header), data))
 
 
@@ -232,9 +252,10 @@ def _read(connected: socket.socket, size: int) -> bytearray:
 def _lost(address: str) -> Iterator[None]:
     try:
         yield
-    except TimeoutError:
-        raise TimedOut(f"the broker at {address} did not respond in time") from None
     except OSError as error:
+        # With an errno, it is the kernel that has given the connection up. A new one may work.
+        if isinstance(error, TimeoutError) and error.errno is None:
+            raise TimedOut(f"the broker at {address} did not respond in time") from None
         raise Unreachable(f"the connection to {address} was lost ({error.strerror or error})") from None
 
 

@@ -95,7 +95,7 @@ class MetadataServices:
             core.loop,
             jitter=core.platform.rng.random,
             cluster_id=lambda: identity.cluster_id,
-            names=HostNames(core.platform.look_up, core.loop.time),
+            names=HostNames(core.platform.look_up, lambda: core.clock.monotonic_ms() / 1000),
             watch=PeerWatch(core.loop),
         )
         self._connector = new_connector(security=security.security_of_controllers)

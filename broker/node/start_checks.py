@@ -200,7 +200,7 @@ def unreadable_remote_logs(image: MetadataImage, config: BrokerConfig) -> str:
 
 async def _find_cluster(found: DataDirectory, config: BrokerConfig, platform: Platform, security: NodeSecurity) -> None:
     loop = asyncio.get_running_loop()
-    names = HostNames(platform.look_up, loop.time)
+    names = HostNames(platform.look_up, lambda: platform.clock.monotonic_ms() / 1000)
     connector = PeerConnector(loop, names=names, jitter=platform.rng.random, security=security.security_of_controllers)
     voters = member_addresses(config)
     servers = [(server.host, server.port) for server in config.controller_quorum_bootstrap_servers]

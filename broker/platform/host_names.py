@@ -6,15 +6,15 @@ time. Its earlier addresses serve while a look-up runs, and after one has failed
 
 from __future__ import annotations
 
+import math
 import socket
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from dataclasses import dataclass, field
 
-# The shortest time between the starts of two look-ups of one name.
+# The shortest time from the end of one look-up of a name to the start of the next.
 LOOKUP_PAUSE_S = 0.5
 # The longest wait for the first addresses of a name. A resolver gives each of three servers two attempts of 5 s.
 LOOKUP_TIMEOUT_S = 30.0
@@ -52,13 +52,20 @@ def look_up(host: str) -> Future[list[str]]:
     return future
 
 
-@dataclass(slots=True)
 class _Name:
-    lookup: Future[list[str]]
-    began_s: float
-    addresses: list[str] = field(default_factory=list)
-    reached: str = ""
-    problem: str = "the name server has not answered yet"
+    def __init__(self, lookup: Future[list[str]], now_s: Callable[[], float]) -> None:
+        self._now_s = now_s
+        self.addresses: list[str] = []
+        self.reached = ""
+        self.problem = "the name server has not answered yet"
+        self.follow(lookup)
+
+    def follow(self, lookup: Future[list[str]]) -> None:
+        self.lookup, self.ended_s = lookup, math.inf
+        lookup.add_done_callback(self._ended)
+
+    def _ended(self, lookup: Future[list[str]]) -> None:
+        self.ended_s = self._now_s()
 
     def take_result(self) -> None:
         if self.lookup.done():
@@ -69,7 +76,7 @@ class _Name:
 
 
 class HostNames:
-    """The known addresses of hosts. No method blocks, and any thread may call them."""
+    """The known addresses of hosts. No method blocks, and any thread may call them and `now_s`."""
 
     def __init__(self, start_lookup: LookUp = look_up, now_s: Callable[[], float] = time.monotonic) -> None:
         self._start_lookup = start_lookup
@@ -78,12 +85,11 @@ class HostNames:
         self._lock = threading.Lock()
 
     def refresh(self, host: str) -> Future[list[str]]:
-        """Start a look-up, unless one is running or has just begun. Returns the newest one."""
+        """Start a look-up, unless one is running or has just ended. Returns the newest one."""
         with self._lock:
             name = self._name(host)
-            if name.lookup.done() and self._now_s() - name.began_s >= LOOKUP_PAUSE_S:
-                name.take_result()
-                name.lookup, name.began_s = self._start_lookup(host), self._now_s()
+            if self._now_s() - name.ended_s >= LOOKUP_PAUSE_S:
+                name.follow(self._start_lookup(host))
             return name.lookup
 
     def addresses(self, host: str) -> list[str]:
@@ -106,7 +112,7 @@ class HostNames:
         if name is None:
             if len(self._names) >= NAMES_MAX:
                 del self._names[next(iter(self._names))]
-            name = self._names[host] = _Name(self._start_lookup(host), self._now_s())
+            name = self._names[host] = _Name(self._start_lookup(host), self._now_s)
         name.take_result()
         return name
 

@@ -22,7 +22,7 @@ def keep_alive(connected: socket.socket, limit_s: int) -> None:
 
 
 def limit_retransmissions(connected: socket.socket, limit_s: int) -> None:
-    """End the connection if the other host takes none of the sent bytes for `limit_s`."""
+    """End the connection if the other host takes none of the sent bytes for `limit_s`. 0 is the system's limit."""
     if sys.platform == "darwin":
         _set(connected, socket.IPPROTO_TCP, _MACOS_DROP_TIME, limit_s)
     else:

@@ -209,6 +209,9 @@ class _Connection:
             raise Unreachable("the source is away")
         return _source().answer(request)
 
+    def has_moved(self) -> bool:
+        return False
+
     def interrupt(self) -> None:
         pass
 

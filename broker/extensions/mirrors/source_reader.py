@@ -333,6 +333,8 @@ class SourceReader:
     def _refuse(self, refused: Refused) -> None:
         self.forget(refused.position)
         self._deliver(self, refused)
+        if (connection := self._connection) is not None and refused.code.retriable and connection.has_moved():
+            raise ClientError(f"{connection.address} has another IP address now")
 
     def _request(
         self,

@@ -88,3 +88,17 @@ def test_listener_uses_one_port_when_its_host_name_has_several_addresses(monkeyp
         await listener.stop()
 
     asyncio.run(scenario())
+
+
+@LOOPS
+def test_accepted_connections_have_keepalive(new_loop: NewLoop) -> None:
+    async def run() -> None:
+        listener = await started("127.0.0.1")
+        with socket.create_connection(("127.0.0.1", listener.port)):
+            await until(lambda: listener.connections)
+            [accepted] = [connection._transport.get_extra_info("socket") for connection in listener.connections]
+            assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        await listener.stop()
+
+    with asyncio.Runner(loop_factory=new_loop) as runner:
+        runner.run(run())
