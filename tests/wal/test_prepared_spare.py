@@ -63,6 +63,19 @@ def test_next_commit_uses_the_spare_when_it_is_complete(disk: SimulatedFilesyste
     assert sequences(journal) == list(range(1, 43))
 
 
+def test_commit_overwrites_all_of_a_block_that_it_begins(disk: SimulatedFilesystem) -> None:
+    """To change only a part of a block, the system would have to read it."""
+    journal, path = written_journal(disk), "journal/00000000000000000041.wal"
+    prepare_completely(journal)
+    fill(journal, 1)
+    disk.damage(path, 8192, b"\xff" * 8192)
+
+    fill(journal, 1)
+
+    assert disk.content(path)[12287:12289] == b"\0\xff"
+    assert sequences(journal) == list(range(1, 43))
+
+
 def test_commits_stay_in_the_active_segment_when_the_spare_is_incomplete(disk: SimulatedFilesystem) -> None:
     journal = written_journal(disk)
     journal.prepare()
