@@ -29,7 +29,7 @@ from millstream.protocol.messages.fetch import (
     FetchTopic,
     PartitionData,
 )
-from millstream.protocol.primitives import put_uvarint, read_uvarint
+from millstream.protocol.primitives import read_uvarint, uvarint
 
 SESSIONS_MIN_VERSION = 7
 TOPIC_ID_MIN_VERSION = 13
@@ -75,17 +75,16 @@ class FetchLayout:
         self._partition_bytes = len(one_partition) - len(one_topic)
         self._split_partitions: Callable[[bytes, int], list[bytes]]
         self._split_partitions = re.compile(b".{%d}" % self._partition_bytes, re.DOTALL).findall
+        self.empty_response = encode(FetchResponse(), version)
         # Where the topics begin in a response, and where they end if there are none.
-        end = len(encode(FetchResponse(), version)) - len(self.topic_end)
+        end = len(self.empty_response) - len(self.topic_end)
         self.response_topics = end - len(self._no_elements), end
 
     def count(self, count: int) -> bytes:
         """The encoded number of elements of an array."""
         if not self._is_flexible:
             return _INT32.pack(count)
-        out = bytearray()
-        put_uvarint(out, count + 1)
-        return bytes(out)
+        return (count + 1).to_bytes() if count < 127 else uvarint(count + 1)
 
     def split(self, frame: memoryview, position: int) -> SplitFetch | None:
         """Split the request at `position`. None if it is incremental, unusual or malformed: it must then be decoded."""

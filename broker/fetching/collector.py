@@ -42,6 +42,8 @@ STORED_BYTES_MIN = 512 * 1024
 LONG_RESPONSE_BYTES = 1024 * 1024
 LONG_RESPONSE_STORED_BYTES_MIN = 64 * 1024
 assert STORED_BYTES_MIN >= LONG_RESPONSE_STORED_BYTES_MIN >= DETACHED_BYTES_MIN, "the encoder copies shorter records"
+# A response is complete when it has this many bytes of records in memory, whatever the limits of the request.
+COPIED_BYTES_MAX = 4 * 1024 * 1024
 # From this version on, a batch above the size limit is returned anyway, so that the consumer can make progress
 # (KIP-74).
 AT_LEAST_ONE_BATCH_MIN_VERSION = 3
@@ -66,11 +68,15 @@ class FetchLimits:
     """Limits of one request, already reduced to the broker's own limits."""
 
     version: int
-    isolation: IsolationLevel
+    is_committed: bool
     min_bytes: int
     max_bytes: int
     max_wait_ms: int
     remote_wait_ms: int = 0
+
+    @property
+    def isolation(self) -> IsolationLevel:
+        return IsolationLevel.READ_COMMITTED if self.is_committed else IsolationLevel.READ_UNCOMMITTED
 
 
 class Consumer(Protocol):
@@ -104,9 +110,10 @@ class Collector:
         self._consumer = consumer
         self._choose_replica = choose_replica
         self._remote_records = remote_records
-        self._is_committed = limits.isolation is IsolationLevel.READ_COMMITTED
+        self._is_committed = limits.is_committed
         # The state of the current or last `read`.
         self._size_bytes = 0
+        self._copied_bytes = 0
         self._missing_bytes = 0
         self._remote_reads: list[RemoteRead] = []
         self._cold: ColdRead | None = None
@@ -114,7 +121,7 @@ class Collector:
     def read(self) -> Steps[Found | None]:
         """Read the partitions with news. Returns None if the fetch must wait for more."""
         limits, session = self.limits, self.session
-        self._size_bytes, self._missing_bytes = 0, limits.min_bytes
+        self._size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
         found: Found = {}
         view = limits.version, self._is_committed, self._choose_replica is None, self._consumer.permissions()
         for target in session.to_read(view):
@@ -220,53 +227,51 @@ class Collector:
     def _add_records(self, data: PartitionData, partition: Partition, request: FetchPartition, end_offset: int) -> bool:
         """Returns whether the partition has more records below `end_offset` than this response can take."""
         limits, offset, shared = self.limits, request.fetch_offset, self.shared_reads
-        remaining = max(0, limits.max_bytes - self._size_bytes)
-        max_bytes = min(remaining, request.partition_max_bytes)
+        remaining = limits.max_bytes - self._size_bytes
+        max_bytes = request.partition_max_bytes if request.partition_max_bytes < remaining else max(0, remaining)
         at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
         if data.preferred_read_replica >= 0:
             max_bytes, at_least_one = 0, False
+        if self._copied_bytes >= COPIED_BYTES_MAX and limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION:
+            max_bytes, self.must_answer = 0, True
+        if max_bytes <= 0 and not at_least_one and partition.log.log_start_offset <= offset < end_offset:
+            return True
         read = None if shared is None else shared.get((partition, offset, self._is_committed))
         if read is None or len(read[0]) > max_bytes:
             if partition.log.is_recent(offset):
-                read = self._records(partition, offset, max_bytes, at_least_one)
+                read = self._records(partition, offset, end_offset, max_bytes, at_least_one)
             else:
-                cold = self._cold = self._cold or ColdRead()
-                read = cold.attempt(
-                    partition.log.disk, partial(self._records, partition, offset, max_bytes, at_least_one)
-                )
+                self._cold = self._cold or ColdRead()
+                read_old = partial(self._records, partition, offset, end_offset, max_bytes, at_least_one)
+                read = self._cold.attempt(partition.log.disk, read_old)
+            if shared is not None and read[2] >= end_offset:
+                _share(shared, (partition, offset, self._is_committed), read)
         data.records, data.aborted_transactions, next_offset = read
         size = len(data.records)
+        if type(read[0]) in (bytes, memoryview):
+            self._copied_bytes += size
         is_full = next_offset < end_offset and size + self._size_bytes > 0
         # Kafka would fill the limit with a part of the next batch, and count that for `min_bytes`.
         self._missing_bytes -= max(size, max_bytes) if is_full else size
-        if (
-            shared is not None
-            and next_offset >= end_offset
-            and size < SHARED_BYTES_MAX
-            and len(shared) < SHARED_READS_MAX
-        ):
-            shared[partition, offset, self._is_committed] = read
         return is_full
 
-    def _records(self, partition: Partition, offset: int, max_bytes: int, at_least_one_batch: bool) -> _Records:
+    def _records(
+        self, partition: Partition, offset: int, end_offset: int, max_bytes: int, at_least_one_batch: bool
+    ) -> _Records:
         if self.limits.version < RECORD_BATCH_MIN_VERSION:
             stored_bytes_min = NEVER_STORED  # no `sendfile`: converting to the old format needs the records in memory
         else:
             is_long = self._size_bytes >= LONG_RESPONSE_BYTES
             stored_bytes_min = LONG_RESPONSE_STORED_BYTES_MIN if is_long else STORED_BYTES_MIN
-        read = partition.read(
-            offset,
-            max_bytes=max_bytes,
-            isolation=self.limits.isolation,
-            at_least_one_batch=at_least_one_batch,
-            stored_bytes_min=stored_bytes_min,
-        ).records
+        read = partition.read_below(offset, end_offset, max_bytes, at_least_one_batch, stored_bytes_min)
         # `stored` is a range of a segment file, not bytes. The encoder passes it on unchanged, and the connection sends
         # it with `sendfile`.
         records = read.records if read.stored is None else cast("memoryview", read.stored)
         if not self._is_committed:
             return records, None, read.end_offset
         aborted = partition.log.aborted_transactions(offset, read.end_offset) if records else ()
+        if not aborted:
+            return records, [], read.end_offset
         listed = [AbortedTransaction(producer_id=each.producer_id, first_offset=each.first_offset) for each in aborted]
         return records, listed, read.end_offset
 
@@ -285,6 +290,7 @@ class Collector:
             )
         )
         for read in self._remote_reads:
+            self.has_errors |= read.data.error_code != ErrorCode.NONE
             if read.data.records and limits.version < RECORD_BATCH_MIN_VERSION:
                 yield from self._convert(read.data, read.request.fetch_offset)
 
@@ -320,3 +326,8 @@ class Collector:
         except KafkaError as error:
             data.error_code, converted = error.code, bytearray()
         data.records = bytes(converted)
+
+
+def _share(shared: SharedReads, key: tuple[Partition, int, bool], read: _Records) -> None:
+    if len(read[0]) < SHARED_BYTES_MAX and len(shared) < SHARED_READS_MAX:
+        shared[key] = read

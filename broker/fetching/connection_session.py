@@ -129,8 +129,10 @@ class FullResponse(FetchResponse, PartlyEncoded):
 
     def encode(self, encode_message: Encoder[Any], out: bytearray, detached: list[Detached]) -> Steps[None]:
         layout, parts, found = self._layout, self._parts, self._found
-        frame = bytearray()
-        encode_message(FetchResponse(throttle_time_ms=self.throttle_time_ms, node_endpoints=self.node_endpoints), frame)
+        frame: bytes | bytearray = layout.empty_response
+        if self.throttle_time_ms or self.node_endpoints:
+            empty = FetchResponse(throttle_time_ms=self.throttle_time_ms, node_endpoints=self.node_endpoints)
+            encode_message(empty, frame := bytearray())
         topics_start, topics_end = layout.response_topics
         out += frame[:topics_start] + layout.count(self._topic_count)
         start = 0

@@ -89,7 +89,7 @@ class FetchTarget:
         partition.readers.watch(self)
 
     def unwatch(self) -> None:
-        if (partition := self.partition) is not None:
+        if self._partition is not None and (partition := self._partition()) is not None:
             partition.readers.unwatch(self)
         self._partition, self.has_changed = None, False
 
@@ -192,7 +192,7 @@ class FetchSession:
         response = FetchResponse(session_id=self.session_id)
         if self._unsent:
             found, self._unsent = self._unsent | found, {}
-        for target in sorted(found, key=_rank):
+        for target in sorted(found, key=_rank) if len(found) > 1 else found:
             data = found[target]
             offsets = data.high_watermark, data.last_stable_offset, data.log_start_offset
             if data.records:

@@ -21,6 +21,7 @@ their rack.
 Unlike Kafka:
 - from v3 on, a response has only whole batches. Kafka fills it up to its limit with a part of the next batch, which
   clients throw away.
+- a response ends after 4 MB of records that are too short to be sent directly from their files.
 - only a registered broker may fetch as a follower, on the listener for brokers, because its requests acknowledge
   records.
 """
@@ -49,7 +50,7 @@ from millstream.broker.handler_support.access import check, permissions_of, requ
 from millstream.broker.handler_support.api_permissions import permission_of
 from millstream.broker.handler_support.locating import find_by_id, find_by_name
 from millstream.broker.metadata.listener_view import MOVED, LeaderHints
-from millstream.broker.partition import IsolationLevel, Partition
+from millstream.broker.partition import Partition
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.broker.security import CLUSTER_ACTION, Resource
 from millstream.protocol import sliced_decoder
@@ -86,6 +87,8 @@ def handle(
             request, version, services.clock.monotonic_ms(), context.session
         )
         steps = _serve_split(services, context, request, session)
+    elif (follower := _follower_of(version, request)) is not None:
+        return _serve_follower(services, context, request, follower)
     else:
         steps = _serve(services, context, request)
     result = first_steps(steps, version)
@@ -104,13 +107,12 @@ def _serve_split(
         decoded, _ = yield from sliced_decoder(FetchRequest, context.api_version)(memoryview(request.body), 0)
     except ProtocolError as error:
         raise CloseConnection(f"its FETCH v{context.api_version} request is malformed ({error})") from None
+    if (follower := _follower_of(context.api_version, decoded)) is not None:  # tagged fields have misled the split
+        return _serve_follower(services, context, decoded, follower)
     return (yield from _serve(services, context, decoded))
 
 
 def _serve(services: Services, context: RequestContext, request: FetchRequest) -> Steps[FetchResponse | Deferred]:
-    follower = _follower_of(context.api_version, request)
-    if follower is not None:
-        return _serve_follower(services, context, request, follower)
     try:
         session = yield from services.fetch_sessions.open(
             request, context.api_version, services.clock.monotonic_ms(), context.session.principal
@@ -127,15 +129,11 @@ def _fetch(
     bytes_max = min(request.max_bytes, config.fetch_max_bytes)
     if services.quotas.are_set:
         bytes_max = services.quotas.fetch_bytes_max(context.session, bytes_max)
+    is_committed, min_bytes = request.isolation_level == 1, min(request.min_bytes, bytes_max)
     limits = FetchLimits(
-        version=context.api_version,
-        isolation=IsolationLevel.READ_COMMITTED if request.isolation_level == 1 else IsolationLevel.READ_UNCOMMITTED,
-        min_bytes=min(request.min_bytes, bytes_max),
-        max_bytes=bytes_max,
-        max_wait_ms=request.max_wait_ms,
-        remote_wait_ms=config.remote_fetch_max_wait_ms,
+        context.api_version, is_committed, min_bytes, bytes_max, request.max_wait_ms, config.remote_fetch_max_wait_ms
     )
-    selector = replica_selector(config, request.rack_id, services.metadata.image.brokers)
+    selector = replica_selector(config, request.rack_id, services.metadata.image.brokers) if request.rack_id else None
     remote_records = None if services.tiering is None else services.tiering.reader
     collector = Collector(session, limits, _Consumer(services, context), selector, remote_records)
     response = yield from _answer(services, context, collector)

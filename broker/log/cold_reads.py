@@ -8,6 +8,7 @@ the log, which may be truncated, compacted or deleted meanwhile.
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
@@ -17,7 +18,7 @@ from typing import TypeVar
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.disk import Disk, NotCached
 from millstream.broker.platform.core_sharing import run_on_any_core
-from millstream.broker.platform.page_cache import is_cached
+from millstream.broker.platform.page_cache import CachedRegions
 from millstream.wal import Filesystem
 
 T = TypeVar("T")
@@ -31,6 +32,8 @@ BLOCK_BYTES_MAX = 256 * 1024 * 1024
 # After this many loads, a read is completed on the event loop.
 LOADS_MAX = 1000
 CHUNK_BYTES = 1024 * 1024
+
+_REGIONS = CachedRegions()
 
 
 class ColdRead:
@@ -74,7 +77,9 @@ class ColdRead:
             if cached_start <= position and end <= cached_end:
                 return
         descriptor = disk.descriptor(path)
-        if descriptor is not None and length > 0 and not is_cached(descriptor, position, length):
+        if descriptor is None or length <= 0:
+            return
+        if not _REGIONS.has((weakref.ref(disk), path), descriptor, disk.size(path), position, length):
             self._missing = disk.filesystem, path, position, end
             raise NotCached
         if not ranges:  # a fetch first announces all that it will read

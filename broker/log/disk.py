@@ -90,7 +90,7 @@ def _close_held(held: set[File], file: File) -> None:
 class Disk:
     """Files by path. Every method raises StorageError if the operating system reports an error."""
 
-    __slots__ = ("_files", "_files_in", "_held", "_limit", "before_read", "filesystem", "reserve")
+    __slots__ = ("__weakref__", "_files", "_files_in", "_held", "_limit", "before_read", "filesystem", "reserve")
 
     def __init__(self, filesystem: Filesystem, open_files_max: int = OPEN_FILES_DEFAULT) -> None:
         assert open_files_max > 0

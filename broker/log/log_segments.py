@@ -165,6 +165,9 @@ class LogSegments(Sequence[Segment]):
     def aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:
         """Returns the aborted transactions with records in [start_offset, end_offset), in the order of their first
         records. Some clients require this order."""
+        active = self._segments[-1]
+        if start_offset >= active.base_offset and not active.transaction_index.entries():
+            return []  # hot path: librdkafka reads committed records by default
         return sorted(self._aborted_transactions(start_offset, end_offset), key=_first_offset)
 
     def _aborted_transactions(self, start_offset: int, end_offset: int) -> list[AbortedTransaction]:

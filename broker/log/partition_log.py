@@ -430,12 +430,12 @@ class PartitionLog:
         `stored_bytes_min` may be a stored slice, which the network layer sends directly from the file.
 
         Raises KafkaError: OFFSET_OUT_OF_RANGE, or KAFKA_STORAGE_ERROR or CORRUPT_MESSAGE if the file is damaged."""
-        if offset < self.log_start_offset or offset > self.log_end_offset:
+        if offset < self.log_start_offset or offset > self.appender.log_end_offset:
             raise KafkaError(
                 ErrorCode.OFFSET_OUT_OF_RANGE,
                 f"{self} has offsets {self.log_start_offset} to {self.log_end_offset}, not {offset}",
             )
-        end_offset = min(max_offset, self.written_end_offset)
+        end_offset = min(max_offset, self.appender.written_end_offset)
         if offset >= end_offset:
             return ReadResult(b"", offset)
         try:

@@ -438,6 +438,8 @@ class ProducerStates:
         That is the start of the oldest transaction that is open, or whose marker is not below the high watermark and
         could still be lost."""
         unreplicated = self._unreplicated
+        if not unreplicated and not self._ongoing:
+            return None
         while unreplicated and unreplicated[0][1] < high_watermark:
             del unreplicated[0]
         first = self.first_ongoing_offset

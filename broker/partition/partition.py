@@ -519,24 +519,25 @@ class Partition:
         return self.high_watermark
 
     def read(
-        self,
-        offset: int,
-        *,
-        max_bytes: int,
-        isolation: IsolationLevel,
-        at_least_one_batch: bool,
-        stored_bytes_min: int = NEVER_STORED,
+        self, offset: int, *, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
     ) -> PartitionRead:
         """Read for a consumer, see `PartitionLog.read`.
 
         Raises KafkaError OFFSET_OUT_OF_RANGE if `offset` is outside the log."""
-        log, high_watermark = self.log, self.high_watermark
-        last_stable_offset = log.last_stable_offset(high_watermark)
+        high_watermark, last_stable_offset = self.high_watermark, self.last_stable_offset
+        end_offset = readable_end(isolation, high_watermark, last_stable_offset)
+        records = self.read_below(offset, end_offset, max_bytes, at_least_one_batch, NEVER_STORED)
+        return PartitionRead(records, high_watermark, last_stable_offset, self.log_start_offset)
+
+    def read_below(
+        self, offset: int, end_offset: int, max_bytes: int, at_least_one_batch: bool, stored_bytes_min: int
+    ) -> ReadResult:
+        """Like `read`, for a caller that knows the `end_offset` of its isolation level. Hot path."""
         try:
-            records = log.read(
+            return self.log.read(
                 offset,
                 max_bytes=max_bytes,
-                max_offset=readable_end(isolation, high_watermark, last_stable_offset),
+                max_offset=end_offset,
                 at_least_one_batch=at_least_one_batch,
                 stored_bytes_min=stored_bytes_min,
             )
@@ -546,8 +547,6 @@ class Partition:
                 # programs.
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, error.message) from error
             raise
-        log_start_offset = log.log_start_offset if self._remote_range is None else self.log_start_offset
-        return PartitionRead(records, high_watermark, last_stable_offset, log_start_offset)
 
     def read_as_replica(self, offset: int, *, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
         """Read for a follower: all records that are in the journal, committed or not. Raises KafkaError."""

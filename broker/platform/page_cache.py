@@ -7,11 +7,38 @@ from __future__ import annotations
 
 import ctypes
 import mmap
+import time
+from collections.abc import Hashable
 from functools import cache
 
 _MAP_FAILED = ctypes.c_void_p(-1).value
 # `mincore` returns a byte for each page. Only its lowest bit says that the page is present.
 _LOWEST_BIT = bytes([0, 1] * 128)
+
+# A question costs about as much for a whole region as for one page. So the answers for regions are kept for a moment.
+REGION_BYTES = 4 * 1024 * 1024
+REGIONS_KEPT_S = 0.1
+
+
+class CachedRegions:
+    """Saves a fast reader of cached files most calls of `is_cached`."""
+
+    def __init__(self) -> None:
+        self._regions: dict[tuple[Hashable, int], bool] = {}
+        self._expires_s = 0.0
+
+    def has(self, file: Hashable, descriptor: int, file_bytes: int, position: int, length: int) -> bool:
+        """Like `is_cached`. `file` identifies the file, whose descriptor may change."""
+        if (now_s := time.monotonic()) > self._expires_s:
+            self._regions, self._expires_s = {}, now_s + REGIONS_KEPT_S
+        for start in range(position - position % REGION_BYTES, position + length, REGION_BYTES):
+            is_whole = self._regions.get((file, start))
+            if is_whole is None:
+                size = min(REGION_BYTES, file_bytes - start)
+                is_whole = self._regions[file, start] = size > 0 and is_cached(descriptor, start, size)
+            if not is_whole:
+                return is_cached(descriptor, position, length)
+        return True
 
 
 def is_cached(descriptor: int, position: int, length: int) -> bool:

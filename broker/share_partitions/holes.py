@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import NamedTuple
 
 from millstream.broker.config.group_configs import GroupConfig
 from millstream.broker.event_loop.background import in_worker
+from millstream.broker.log import awaited
 from millstream.broker.partition import Partition
 from millstream.broker.share_partitions.log_reader import READ_BYTES, UNPACKED_BYTES_MAX, isolation_of, require_intact
 from millstream.broker.share_partitions.record_ranges import Span, record_count, without
@@ -37,9 +39,8 @@ async def find_holes(partition: Partition, start_offset: int, config: GroupConfi
     spans: list[Span] = []
     later_count = 0
     while (offset := max(start_offset, log.log_start_offset)) < end_offset:
-        data = partition.read(
-            offset, max_bytes=READ_BYTES, isolation=isolation, at_least_one_batch=True
-        ).records.records
+        read = partial(partition.read, offset, max_bytes=READ_BYTES, isolation=isolation, at_least_one_batch=True)
+        data = (await awaited(log.without_blocking(read))).records.records
         if not data:
             break
         require_intact(log, data, offset, end_offset - offset)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from support.fetching import Client, scene
 
+from millstream.broker.fetching.collector import COPIED_BYTES_MAX
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.records import ControlType
 
@@ -52,6 +53,15 @@ def test_fetch_does_not_wait_when_only_whole_batches_keep_it_below_min_bytes(cli
     write(client, KEY, 1000)
     write(client, KEY, 1000)
     assert len(client.fetch(min_bytes=1500, max_wait_ms=LONG_MS)[KEY].records) == 1
+
+
+def test_response_ends_when_it_holds_too_many_records_in_memory(client) -> None:
+    client.max_bytes = 50 << 20
+    for key in KEYS:
+        write(client, key, COPIED_BYTES_MAX // 5)
+    first, second = client.fetch(min_bytes=client.max_bytes, max_wait_ms=LONG_MS), client.fetch()
+    assert [key for key in first if first[key].records] == KEYS[:5]
+    assert [key for key in second if second[key].records] == KEYS[5:]
 
 
 def test_fetch_gets_no_records_when_its_permission_is_revoked_during_the_wait(client) -> None:

@@ -10,7 +10,6 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.fetching import Collector, FetchLimits, FetchSession, FetchWait, WaitingFetches
 from millstream.broker.network import Api
-from millstream.broker.partition import IsolationLevel
 from millstream.broker.request import CloseConnection, Deferred, RequestContext
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.messages.api_versions import ApiVersionsResponse
@@ -60,7 +59,7 @@ class ManualResponses(Served):
             yield
             return FetchResponse()
 
-        limits = FetchLimits(4, IsolationLevel.READ_UNCOMMITTED, min_bytes=1, max_bytes=1, max_wait_ms=600_000)
+        limits = FetchLimits(4, is_committed=False, min_bytes=1, max_bytes=1, max_wait_ms=600_000)
         fetches = WaitingFetches(loop, EndOfIteration(loop), Slices(loop, now_ms=lambda: 0))
         return FetchWait(Collector(FetchSession(0, False, ""), limits, None), answer, fetches)
 
