@@ -191,7 +191,9 @@ class _Peer:
         self._loop = loop
         self._on_clock = on_clock
         self._reading_clock: asyncio.Task[None] | None = None
+        # The messages of the current attempt to connect, and those of the one before.
         self._kept: list[bytes] = []
+        self._kept_before: list[bytes] = []
         self._is_lost = False
         self._logged: set[str] = set()
         self.task = loop.create_task(self._keep_connected(), name=f"raft-peer-{node_id}")
@@ -263,13 +265,15 @@ class _Peer:
     def _connected(self) -> None:
         self._logged.clear()
         self._is_lost = False
-        kept, self._kept = self._kept, []
+        kept = [*self._kept_before, *self._kept][-MESSAGES_KEPT_MAX:]
+        self._kept_before, self._kept = [], []
         if kept:
             self.connection.post(self._request(kept), version=VERSION)
         self._observer.peer_connected(self.node_id)
 
     def _failed(self, error: PeerUnreachable) -> None:
-        self._kept.clear()
+        # The network may have come back during this attempt. So its messages wait for one more.
+        self._kept_before, self._kept = [] if isinstance(error, PeerRefused) else self._kept, []
         if str(error) not in self._logged and len(self._logged) < PROBLEMS_LOGGED_MAX:
             self._logged.add(str(error))
             logger.info("could not connect to node %d: %s", self.node_id, error)

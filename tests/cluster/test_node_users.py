@@ -6,6 +6,7 @@ from support.processes.broker_process import StartBroker
 from support.processes.ports import free_ports
 from support.processes.raw_client import RawClient
 
+from millstream.broker.network.peer_versions import api_versions_request, identity_in
 from millstream.broker.security import PlainClient
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.fetch import FetchRequest, ReplicaState
@@ -62,7 +63,9 @@ def test_clients_of_another_listener_with_logins_may_not_act_as_a_node(start_bro
     )
     for user, is_refused in (("alice", True), ("operator", False)):
         with RawClient(for_clients) as client:
+            assert identity_in(client.call(api_versions_request(), version=4))[1] == "", "the cluster id needs a login"
             client.log_in(PlainClient(user, PASSWORD))
+            assert identity_in(client.call(api_versions_request(), version=4))[1]
             partition = ReadShareGroupStateRequestPartitionData(partition=0)
             topic = ReadStateData(topic_id=b"t" * 16, partitions=[partition])
             answer = client.call(ReadShareGroupStateRequest(group_id="group", topics=[topic]), version=0)

@@ -3,7 +3,9 @@
 from contextlib import closing
 
 import pytest
+from support.exhaustive import mostly_exhaustive
 
+from simulation.cluster import CONTROLLER_PORT
 from simulation.test_cluster_scenarios import cluster_with_topic, controller_of, create_topic
 
 
@@ -47,3 +49,34 @@ def test_cluster_works_soon_after_two_swapped_names_are_right_again(cluster):
     create_topic(cluster, "later")
 
     world.poll_until(cluster.is_quiet, within_s=3, what="all are in sync")
+
+
+@pytest.mark.parametrize("cut_s", mostly_exhaustive([6.5, 7.0, 7.5, 8.0]))
+def test_cluster_works_at_once_and_fences_no_broker_when_all_links_are_back(cluster, cut_s, caplog):
+    world = cluster.world
+    world.network.backs_off = True
+    for link in cluster.links:
+        world.network.cut(*link)
+    world.run_for(cut_s)
+
+    world.network.restore_all()
+    world.run_for(2)
+    create_topic(cluster, "later")
+    world.run_for(2)
+
+    assert cluster.is_quiet() and "fencing" not in caplog.text
+
+
+def test_raft_message_arrives_when_the_link_came_back_during_a_failing_attempt_to_connect(cluster):
+    world, controller = cluster.world, controller_of(cluster)
+    follower = next(broker for broker in cluster.brokers.values() if broker is not controller)
+    link = follower.machine.name, controller.machine.name
+    world.network.close_port(*link, CONTROLLER_PORT)
+    world.network.break_connections(*link)
+    world.run_for(1.2)  # the attempt has sent its last packet
+
+    world.network.open_port(*link, CONTROLLER_PORT)
+    read = follower.process.spawn(follower.quorum.barrier())
+
+    world.run_until(read.done, within_s=1)
+    assert read.exception() is None
