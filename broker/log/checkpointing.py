@@ -17,8 +17,9 @@ from millstream.broker.log.partition_directory import DelayedDeletions, Partitio
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.wal import StorageError, SyncFailed
 
-# A checkpoint syncs in `SYNC_THREADS` threads, because file systems combine concurrent syncs. With fewer than
-# `LOGS_FOR_THREADS` logs it uses only its own thread: starting more would cost more than it saves.
+# A checkpoint syncs in up to `SYNC_THREADS` threads, because file systems combine concurrent syncs. It gets a further
+# thread for each `LOGS_FOR_THREADS` logs. Fewer logs have more new bytes each, and commits wait behind all bytes that
+# are being synced.
 SYNC_THREADS = 8
 LOGS_FOR_THREADS = 64
 
@@ -83,11 +84,12 @@ class Checkpoint:
 
     def _in_threads(self, step: Callable[[LogCheckpoint], None]) -> None:
         """Run `step` for all logs, in several threads if there are many. Use it for steps that wait for the disk."""
-        if len(self.work) < LOGS_FOR_THREADS:
+        count = min(1 + len(self.work) // LOGS_FOR_THREADS, SYNC_THREADS)
+        if count == 1:
             _run_step(step, self.work)
             return
-        with ThreadPoolExecutor(SYNC_THREADS, "checkpoint") as threads:
-            parts = [self.work[first::SYNC_THREADS] for first in range(SYNC_THREADS)]
+        with ThreadPoolExecutor(count, "checkpoint") as threads:
+            parts = [self.work[first::count] for first in range(count)]
             done = [threads.submit(_run_step, step, part) for part in parts]
         failures = [failure for part in done if isinstance(failure := part.exception(), StorageError)]
         # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.
