@@ -394,6 +394,16 @@ def test_record_waits_while_the_group_has_no_queue(queue: Queue) -> None:
     assert len(queue.letters()) == 5
 
 
+def test_queue_is_refused_when_its_name_lacks_the_prefix_of_the_cluster(queue: Queue) -> None:
+    queue.config = queue.config.with_dynamic(default={"errors.deadletterqueue.topic.name.prefix": "failed."}, broker={})
+    queue.create_queue()
+    queue.take()
+
+    queue.answer(0, 0, REJECT)
+
+    assert "does not start with failed." in queue.shared.waiting_letters.problem
+
+
 def test_missing_queue_is_created_when_the_cluster_allows_it(queue: Queue) -> None:
     queue.config = queue.config.with_dynamic(
         default={"errors.deadletterqueue.auto.create.topics.enable": "true"}, broker={}

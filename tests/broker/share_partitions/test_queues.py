@@ -209,3 +209,17 @@ def test_member_gets_fewer_jobs_after_its_locks_expired_and_more_when_it_is_fast
     assert member.take() == []
     assert member.acknowledge(0, 9, ACCEPT) is ErrorCode.NONE
     assert member.take() == [(10, 29, 2, ErrorCode.NONE)]
+
+
+@pytest.mark.exhaustive
+def test_settings_refuse_renewals_and_further_sessions(monkeypatch: pytest.MonkeyPatch) -> None:
+    with millstream.Cluster(settings={"group.share.max.share.sessions": 1, "group.share.max.size": 1}) as limited:
+        monkeypatch.setenv("MILLSTREAM_BOOTSTRAP_SERVERS", limited.bootstrap)
+        jobs = Jobs(limited, "slow")
+        configure_group(limited.bootstrap, "slow", share_renew_acknowledge_enable="false")
+        jobs.write((b"slow", None))
+        assert jobs.member.take(max_wait_ms=MAX_WAIT_MS)
+
+        assert jobs.member.acknowledge(0, 0, RENEW, is_renewal=True) is ErrorCode.INVALID_RECORD_STATE
+        with Member(limited.bootstrap, "slow", "m2", "slow") as other:
+            assert other.share_fetch().error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED

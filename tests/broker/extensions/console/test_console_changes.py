@@ -9,7 +9,7 @@ from http.client import HTTPResponse
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from support.processes.console_client import ConsoleClient
+from support.processes.console_client import ConsoleClient, console_url
 from support.waiting import pause
 
 import millstream
@@ -331,3 +331,12 @@ def test_search_says_that_the_time_counts_when_an_offset_is_filled_too(
     cluster.create_topic("twice-begun")
 
     assert "The offset is not used" in console.page("/topics/twice-begun?offset=3&time=2020-01-01")
+
+
+@pytest.mark.exhaustive
+def test_console_only_shows_the_cluster_when_changes_are_off() -> None:
+    with millstream.Cluster(settings={"admin.port": 0, "admin.console.changes.enable": False}) as running:
+        console = ConsoleClient(console_url(running.directory / "node-1" / "node.log"))
+        status, reason = console.refusal("/topics", {"name": "made"})
+
+    assert (status, "only shows the cluster" in reason) == (403, True)
