@@ -45,9 +45,11 @@ from millstream.raft.membership import Change, ChangeKind, ConfigurationError, a
 from millstream.raft.messages import (
     NO_DIRECTORY,
     NO_NODE,
+    AppendResponse,
     Configuration,
     Entry,
     EntryKind,
+    HeartbeatResponse,
     Message,
     SnapshotChunk,
     SnapshotMetadata,
@@ -71,6 +73,7 @@ from millstream.raft.storage import MemoryStorage, Storage, limit_bytes
 __all__ = [
     "NO_DIRECTORY",
     "NO_NODE",
+    "AppendResponse",
     "Change",
     "ChangeKind",
     "Configuration",
@@ -79,6 +82,7 @@ __all__ = [
     "Entry",
     "EntryKind",
     "HardState",
+    "HeartbeatResponse",
     "MemoryStorage",
     "Message",
     "MessageError",

@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import math
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from typing import Protocol
 
@@ -89,7 +90,8 @@ class BrokerLifecycle:
     controller answers again and this broker is not fenced. Before that call, `barrier` is awaited: it returns when this
     broker has applied all committed metadata changes.
 
-    `lost` returns the nodes whose processes are known to have ended.
+    `lost` returns the nodes whose processes are known to have ended. While this node is the active controller,
+    `confirmed_s` returns when the other controllers last confirmed that.
     """
 
     def __init__(
@@ -104,6 +106,7 @@ class BrokerLifecycle:
         on_joined: Callable[[MetadataImage], Steps[None]],
         on_isolated: Callable[[bool], None],
         barrier: Callable[[], Awaitable[None]],
+        confirmed_s: Callable[[], float] = lambda: math.inf,
         lost: Callable[[], Collection[int]] = frozenset,
         disk: DiskWatch | None = None,
     ) -> None:
@@ -115,6 +118,7 @@ class BrokerLifecycle:
         self._directory_id = directory_id
         self._on_joined = on_joined
         self._on_isolated = on_isolated
+        self._confirmed_s = confirmed_s
         self._barrier = barrier
         self._lost = lost
         self._disk = disk
@@ -279,8 +283,9 @@ class BrokerLifecycle:
 
     async def _controller_answered(self, sent_s: float, *, is_fenced: bool) -> None:
         # Count the session from when the heartbeat was sent. The controller counts from when it received it, so this
-        # broker notices a timeout no later than the controller fences it.
-        self._answered_s = sent_s
+        # broker notices a timeout no later than the controller fences it. A controller on this node still answers
+        # when the node is cut off, so its answer counts only from its own last contact.
+        self._answered_s = max(self._answered_s, min(sent_s, self._confirmed_s()))
         if self._is_isolated and not is_fenced:
             # First apply all changes that were committed meanwhile. Then this broker may act on its image again.
             try:

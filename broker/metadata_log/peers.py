@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 
 from millstream.broker.metadata import MetadataPublisher
@@ -17,6 +18,8 @@ class Peers:
         self._node_id = node_id
         self._transport = transport
         self._configuration = Configuration()
+        # When each voter last responded to this node as its leader, by the clock of the event loop.
+        self._responded_s: dict[int, float] = {}
 
     def follow(self, configuration: Configuration) -> None:
         self._configuration = configuration
@@ -48,6 +51,16 @@ class Peers:
         voters = self._configuration.voters
         reached = sum(node_id == self._node_id or self.is_connected(node_id) for node_id in voters)
         return self._node_id in voters and len(voters) > 1 and reached > len(voters) // 2
+
+    def responded(self, node_id: int, now_s: float) -> None:
+        if node_id in self._configuration.voters:
+            self._responded_s[node_id] = now_s
+
+    def majority_responded_s(self) -> float:
+        """The last time since which a majority of the voters has responded. Infinite for the only voter."""
+        responded_s = {**self._responded_s, self._node_id: math.inf}
+        times_s = sorted((responded_s.get(voter, -math.inf) for voter in self._configuration.voters), reverse=True)
+        return times_s[len(times_s) // 2]
 
     def successor(self, status: Status) -> int | None:
         """Return the connected voter with the longest log, to which this leader hands over when it stops. Or None."""

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import random
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -31,10 +32,12 @@ from millstream.broker.platform.clock import ExpiryClock, SystemClock, read_upti
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.raft import (
     NO_NODE,
+    AppendResponse,
     Change,
     Configuration,
     ConflictingHistory,
     Entry,
+    HeartbeatResponse,
     Message,
     RaftNode,
     Ready,
@@ -140,6 +143,10 @@ class RaftQuorum:
     @property
     def configuration(self) -> Configuration:
         return self._soft.configuration
+
+    def confirmed_s(self) -> float:
+        """When a majority last confirmed that this node leads. Infinite if it does not lead."""
+        return self._peers.majority_responded_s() if self.is_leader else math.inf
 
     def status(self) -> Status:
         return self._node.status()
@@ -348,6 +355,8 @@ class RaftQuorum:
             return
         if isinstance(message, VoteRequest) and not self._elections.may_answer(message):
             return
+        if isinstance(message, AppendResponse | HeartbeatResponse):
+            self._peers.responded(message.sender, asyncio.get_running_loop().time())
         try:
             self._node.step(message)
         except ConflictingHistory as error:

@@ -124,6 +124,7 @@ class MetadataServices:
             on_joined=on_joined,
             on_isolated=on_isolated,
             barrier=self.quorum.barrier,
+            confirmed_s=self.quorum.confirmed_s,
             lost=lambda: self.quorum.watch.lost,
             disk=self.disk_watch,
         )

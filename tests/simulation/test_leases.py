@@ -75,8 +75,9 @@ def test_transaction_commits_without_a_controller():
     cluster.world.close()
 
 
-def test_leader_that_is_cut_off_keeps_only_partitions_with_one_replica(cluster):
-    leader = others(cluster, controller_of(cluster))[0]
+@pytest.mark.parametrize("is_controller", [False, True])
+def test_leader_that_is_cut_off_keeps_only_partitions_with_one_replica(cluster, is_controller):
+    leader = controller_of(cluster) if is_controller else others(cluster, controller_of(cluster))[0]
     successor, third = others(cluster, leader)
     create_topic(cluster, "three", [leader.node_id, successor.node_id, third.node_id])
     create_topic(cluster, "one", [leader.node_id])
