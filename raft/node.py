@@ -128,6 +128,11 @@ class RaftNode:
         if self._state.role is not Role.LEADER and election.is_promotable(self._state):
             election.campaign(self._state)
 
+    def take_over(self) -> None:
+        """Start an election that replaces a live leader, as if that had transferred its leadership to this follower."""
+        if self._state.role is Role.FOLLOWER and election.is_promotable(self._state):
+            election.start_election(self._state, transfer=True)
+
     def forget_leader(self) -> None:
         """Report that the leader is unreachable. This node soon starts an election, and votes for other candidates."""
         election.forget_leader(self._state)

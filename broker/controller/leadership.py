@@ -234,9 +234,9 @@ def decide_unreachable_leaders(
     `unreachable`: by broker, the leaders that it cannot fetch from.
 
     A leader is replaced when all its active followers report it as unreachable. The successor must be in sync, and no
-    broker may report it as unreachable. Also, the successor must have reported fewer leaders than there are brokers
-    that report the old leader. Otherwise the successor may be the broker that is cut off. So if two brokers lose only
-    the link between them, both keep their partitions.
+    broker except the old leader may report it as unreachable. Also, the successor must have reported fewer leaders than
+    there are brokers that report the old leader. Otherwise the successor may be the broker that is cut off. So if two
+    brokers lose only the link between them, both keep their partitions.
 
     The old leader leaves the in-sync set, so that writes do not wait for it. It rejoins when it has caught up."""
     reports = {node_id: named for node_id, named in unreachable.items() if is_active(image, node_id)}
@@ -253,7 +253,9 @@ def decide_unreachable_leaders(
             successors = [
                 each
                 for each in followers
-                if may_lead(image, partition, each) and not reporters[each] and len(reports[each]) < reporters[leader]
+                if may_lead(image, partition, each)
+                and not any(each in named for node_id, named in reports.items() if node_id != leader)
+                and len(reports[each]) < reporters[leader]
             ]
             successor = choose_leader(partition.replicas, successors)
             if successor != NO_LEADER:

@@ -5,6 +5,8 @@ election timeout, after a random delay of up to FIRST_S. The limit doubles with 
 timeout. So nodes that start at the same time do not keep splitting the vote. A pre-vote comes first, so that an attempt
 does not disturb a live leader.
 
+**Cut links.** A follower takes over from a live leader that another voter cannot reach (`cut_off_voters.py`).
+
 **The first election of a new cluster.** A voter without a metadata log may belong to an existing cluster:
 `controller.quorum.voters` was changed, or disks were replaced. If such nodes have a majority, they could elect a leader
 of a second cluster. So each of them first asks the other voters for their cluster ids:
@@ -23,6 +25,7 @@ import logging
 import random
 from collections.abc import Callable
 
+from millstream.broker.metadata_log.cut_off_voters import CutOffVoters
 from millstream.broker.metadata_log.log_storage import LogStorage
 from millstream.broker.metadata_log.peers import Peers
 from millstream.raft import NO_NODE, RaftNode, VoteRequest
@@ -61,6 +64,7 @@ class ElectionPolicy:
         self._random = random_source
         self._on_change = on_change
         self._loop = asyncio.get_running_loop()
+        self._cut_off = CutOffVoters(longest_s)
         self._attempts = 0
         self._timer: asyncio.TimerHandle | None = None
         self._waits_until_s = self._loop.time() + WAIT_S
@@ -71,6 +75,15 @@ class ElectionPolicy:
         if not self._storage.last_index() and not self._may_begin_cluster:
             return False
         return request.last_index > 0 or self.are_allowed()
+
+    def pre_vote_requested(self, voter: int, term: int) -> None:
+        """`term` is that of this node."""
+        leader = self._node.leader
+        if self._node.is_leader or leader in (NO_NODE, voter) or not self._peers.is_connected_voter(voter):
+            return
+        if self._cut_off.asked(voter, term, self._loop.time()):
+            logger.warning("taking over the metadata log: node %d reaches this node, but not node %d", voter, leader)
+            self._node.take_over()
 
     def are_allowed(self) -> bool:
         """Whether this node may start elections."""

@@ -42,6 +42,9 @@ class Peers:
     def is_connected(self, node_id: int) -> bool:
         return self._transport is not None and self._transport.is_connected(node_id)
 
+    def is_connected_voter(self, node_id: int) -> bool:
+        return node_id in self._configuration.voters and self.is_connected(node_id)
+
     def is_only_voter(self) -> bool:
         """Whether this node is the only voter."""
         return list(self._configuration.voters) == [self._node_id]

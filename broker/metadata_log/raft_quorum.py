@@ -355,7 +355,9 @@ class RaftQuorum:
             return
         if isinstance(message, VoteRequest) and not self._elections.may_answer(message):
             return
-        if isinstance(message, AppendResponse | HeartbeatResponse):
+        if isinstance(message, VoteRequest) and message.pre_vote:
+            self._elections.pre_vote_requested(message.sender, self.term)
+        elif isinstance(message, AppendResponse | HeartbeatResponse):
             self._peers.responded(message.sender, asyncio.get_running_loop().time())
         try:
             self._node.step(message)

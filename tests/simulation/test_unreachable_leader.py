@@ -1,4 +1,4 @@
-"""A leader that the controller reaches, but the followers do not."""
+"""A leader that some nodes reach, and others do not."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from simulation.clients import ClientContext, IdempotentProducer
 from simulation.cluster import CLIENT_PORT, SimulatedCluster
 from simulation.history import History
 from simulation.simulated_broker import SimulatedBroker
-from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
+from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 
 
 def close_data_port(cluster: SimulatedCluster, leader: SimulatedBroker) -> None:
@@ -57,4 +57,18 @@ def test_leadership_does_not_move_when_an_interruption_is_short() -> None:
         open_data_port(cluster, leader)
         world.run_for(1)
     assert leader.image.topics_by_name[TOPIC].partitions[0].leader_epoch == epoch
+    world.close()
+
+
+def test_third_node_becomes_the_controller_when_the_link_to_the_active_one_is_cut() -> None:
+    cluster = cluster_with_topic()
+    world, former = cluster.world, controller_of(cluster)
+    cut_off, third = (broker for broker in cluster.brokers.values() if broker is not former)
+
+    world.network.cut(former.machine.name, cut_off.machine.name)
+    world.poll_until(lambda: third.quorum.is_leader, within_s=8, what="the third node leads")
+    term = third.quorum.term
+    world.run_for(8)
+
+    assert cluster.is_ready() and third.quorum.term == term
     world.close()

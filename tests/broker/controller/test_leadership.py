@@ -118,6 +118,7 @@ def test_leader_epoch_increases_only_when_the_record_has_a_leader() -> None:
     [
         ((1, 2, 3), {2: {1}, 3: {1}}, (2, [2, 3])),
         ((1, 3), {2: {1}, 3: {1}}, (3, [3])),  # only a replica that is in sync
+        ((1, 2, 3), {1: {2, 3}, 2: {1}, 3: {1}}, (2, [2, 3])),  # the leader reaches no broker, either
         ((1,), {2: {1}, 3: {1}}, None),
         ((1, 2, 3), {2: {1}}, None),  # broker 3 still fetches
         ((1, 2, 3), {2: {1, 3}, 3: {1, 2}}, None),  # no broker reaches another: a new leader would not help
