@@ -116,7 +116,7 @@ class MetadataServices:
         )
         self.lifecycle = BrokerLifecycle(
             node_id=config.node_id,
-            channel=self.channel,
+            channel=self._heartbeat_channel,
             publisher=publisher,
             config=core.dynamic_config.current,
             incarnation_id=self.incarnation_id,
@@ -214,7 +214,8 @@ class MetadataServices:
 
     def _build_controller(self) -> None:
         config, quorum, publisher = self._config, self.quorum, self._publisher
-        self.channel = ControllerChannel(
+        new_channel = partial(
+            ControllerChannel,
             node_id=config.node_id,
             leadership=quorum,
             address_of=self.members.address_of,
@@ -222,6 +223,8 @@ class MetadataServices:
             loop=self._core.loop,
             connector=self._connector,
         )
+        # Responses keep their order. On one connection, heartbeats would wait for changes, and so for slow disks.
+        self.channel, self._heartbeat_channel = new_channel(), new_channel()
         self.forwarder = Forwarder(self.channel, quorum)
         self.controller = Controller(
             node_id=config.node_id,
@@ -312,6 +315,7 @@ class MetadataServices:
         await self._joiner.stop()
         self.brokers.close()
         self.channel.close()
+        self._heartbeat_channel.close()
         self.departures.close()
         await self.quorum.stop()
 

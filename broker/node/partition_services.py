@@ -93,6 +93,7 @@ class PartitionServices:
             throttle=self.new_throttle(replication.FOLLOWER),
             on_damage=self.log_checks.leader_sent_damage,
             directory_sync=self._directory_sync,
+            own_sync_s=lambda: metadata.disk_watch.report.worst_ms / 1000,
         )
         self._replication.on_unreachable_leaders(metadata.lifecycle.report_unreachable_leaders)
         self.tiering = build_tiering(self.table)

@@ -34,6 +34,8 @@ CHECK_INTERVAL_S = 0.5
 PROGRESS_CHECK_S = 5.0
 # A follower is stalled after this time without progress, or after replica.lag.time.max.ms if that is shorter.
 STALLED_S_MAX = 30.0
+# If all disks are slow, a follower may need this many syncs for an acknowledgement, each as long as the leader's.
+FOLLOWER_SYNCS_MAX = 5
 # How many partitions are checked in one event-loop iteration.
 PARTITIONS_PER_STEP = 500
 
@@ -57,8 +59,11 @@ class Replication:
         throttle: ReplicationThrottle | None = None,
         on_damage: OnDamage | None = None,
         directory_sync: LogDirectorySync | None = None,
+        own_sync_s: Callable[[], float] = float,
     ) -> None:
-        """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener."""
+        """`connect(leader_id, client_id)` opens a connection to the leader's inter-broker listener.
+
+        `own_sync_s` returns how long this node's disk has recently taken, if it is slow."""
         self._config = config
         self._connect = connect
         self._partitions = partitions
@@ -91,7 +96,8 @@ class Replication:
         self.stalled: dict[int, dict[Partition, str]] = {}
         self._progress_checked_s = loop.time()
         self._stalled_followers = StalledFollowers(
-            lambda: self._silence_s_max / CHECK_INTERVAL_S, partitions.when_durable
+            lambda: (self._silence_s_max + FOLLOWER_SYNCS_MAX * own_sync_s()) / CHECK_INTERVAL_S,
+            partitions.when_durable,
         )
         partitions.on_role(self._role_changed)
         partitions.on_isr_change(self._isr_proposals.add)

@@ -9,7 +9,7 @@ from millstream.broker.config.listener_security import REAUTH_MS_MIN
 from simulation.clients import ClientContext, IdempotentProducer
 from simulation.history import History
 from simulation.internal_errors import InternalErrors
-from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, leader_of
+from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, create_topic, leader_of
 
 LOGINS = "org.apache.kafka.common.security.plain.PlainLoginModule required username=node password=s user_node=s;"
 SETTINGS = {
@@ -27,6 +27,8 @@ SETTINGS = {
 def test_nodes_keep_their_connections_when_their_logins_expire() -> None:
     cluster = cluster_with_topic(SETTINGS)
     world, leader = cluster.world, leader_of(cluster)
+    for node_id in cluster.brokers:  # the connection for forwarded requests opens with the first one
+        create_topic(cluster, f"forwarded-{node_id}", at=node_id)
     context = ClientContext(cluster.bootstrap, History(lambda: world.now_s), Random(1))
     producer = IdempotentProducer("p", context, [(TOPIC, 0)], pause_s=0.2)
     work = world.machine("producer").start_process().spawn(producer.run())

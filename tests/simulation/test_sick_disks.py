@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from random import Random
 
 import pytest
@@ -161,6 +162,13 @@ def test_node_stays_out_until_its_disk_has_recovered(scene, role, fault):
     scene.until(lambda: scene.cluster.is_healed() and scene.led_by(sick), 10)
 
 
+async def create_until_answered(address):
+    """The broker forwards these requests, which then wait for the disks of the controllers."""
+    while True:
+        with suppress(Disconnected):
+            return await admin_create_topic(address, "later", 1, 3)
+
+
 @pytest.mark.essential
 @pytest.mark.parametrize("fault", mostly_exhaustive(["syncs hang", "slow syncs", "very slow syncs"]))
 def test_nothing_moves_when_all_disks_are_sick(scene, fault):
@@ -171,7 +179,7 @@ def test_nothing_moves_when_all_disks_are_sick(scene, fault):
     for broker in scene.brokers:
         FAULTS[fault](broker.machine.disk_delays)
         scene.world.run_for(0.2)
-    scene.controller.process.spawn(scene.controller.node._services.controller.allocate_producer_ids(1))
+    scene.client.spawn(create_until_answered(scene.cluster.bootstrap[scene.follower.node_id - 1]))
     scene.world.run_for(12)
     for broker in scene.brokers:
         broker.machine.disk_delays.release()
