@@ -56,6 +56,8 @@ class Session:
     interrupt: Callable[[], object] | None = None
     # The number under which `FetchSessions` keeps the partitions of this connection. 0 until its first fetch.
     fetch_key: int = 0
+    # When the client first and last asked for leaders while this node was cut off.
+    search_ms: tuple[int, int] | None = None
 
     @property
     def may_use_tokens(self) -> bool:

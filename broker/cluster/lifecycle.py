@@ -29,6 +29,7 @@ from millstream.broker.cluster.tagged_fields import (
 )
 from millstream.broker.cluster.wait_log import WaitLog
 from millstream.broker.config import BrokerConfig
+from millstream.broker.event_loop.background import Drainer
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.metadata import (
     NO_LEADER,
@@ -123,6 +124,7 @@ class BrokerLifecycle:
         self._lost = lost
         self._disk = disk
         self._is_isolated = False
+        self._rejoining = Drainer("rejoin", self._rejoin, loop=asyncio.get_running_loop())
         self._wait_log = WaitLog(logger, "a controller that answers this broker")
         self._sent_s = self._answered_s = 0.0
         self._timeout_check: asyncio.TimerHandle | None = None
@@ -209,6 +211,7 @@ class BrokerLifecycle:
         if self._task is not None:
             self._task.cancel()
             await asyncio.wait([self._task])
+        await self._rejoining.cancel()
 
     def controller_changed(self) -> None:
         """Send a heartbeat at once, because a new controller has not received any."""
@@ -281,21 +284,26 @@ class BrokerLifecycle:
             self._is_isolated = True
             self._on_isolated(True)
 
-    async def _controller_answered(self, sent_s: float, *, is_fenced: bool) -> None:
+    def _controller_answered(self, sent_s: float, *, is_fenced: bool) -> None:
         # Count the session from when the heartbeat was sent. The controller counts from when it received it, so this
         # broker notices a timeout no later than the controller fences it. A controller on this node still answers
         # when the node is cut off, so its answer counts only from its own last contact.
         self._answered_s = max(self._answered_s, min(sent_s, self._confirmed_s()))
         if self._is_isolated and not is_fenced:
-            # First apply all changes that were committed meanwhile. Then this broker may act on its image again.
-            try:
-                async with asyncio.timeout(self._config().broker_session_timeout_ms / 1000):
-                    await self._barrier()
-            except (KafkaError, TimeoutError):
-                return
-            logger.info("the controller answers again")
-            self._is_isolated = False
-            self._on_isolated(False)
+            self._rejoining.begin()
+
+    async def _rejoin(self) -> None:
+        """Apply all changes that were committed meanwhile. Then this broker may act on its image again.
+
+        Heartbeats continue during this wait. If it fails, the next answer to one starts it again."""
+        try:
+            async with asyncio.timeout_at(self._answered_s + self._config().broker_session_timeout_ms / 1000):
+                await self._barrier()
+        except (KafkaError, TimeoutError):
+            return
+        logger.info("the controller answers again")
+        self._is_isolated = False
+        self._on_isolated(False)
 
     # --- the task ------------------------------------------------------------------------------------------------
 
@@ -316,7 +324,7 @@ class BrokerLifecycle:
             if self._disk is not None:
                 self._disk.controller_answered(read_probe_request(answer))
             if not answer.error_code:
-                await self._controller_answered(sent_s, is_fenced=answer.is_fenced)
+                self._controller_answered(sent_s, is_fenced=answer.is_fenced)
             if answer.should_shut_down:
                 self._may_shut_down = True
                 self._shut_down_progress.set()

@@ -27,7 +27,6 @@ from millstream.broker.network import ClientQuotas, NodeUsers, PeerConnection
 from millstream.broker.partition import LargeBatches, PartitionTable, TieredStorage
 from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.replication import LogChecks
-from millstream.broker.request import CloseConnection
 from millstream.broker.security import Authorizer
 from millstream.broker.security.client import ClientSecurity
 from millstream.broker.transactions import TransactionCoordinator, TransactionVerifier
@@ -100,11 +99,6 @@ class Services:
     @property
     def cluster_id(self) -> str:
         return self.identity.cluster_id
-
-    def require_current_metadata(self) -> None:
-        """Raises CloseConnection if this node would name outdated leaders. The client then asks another broker."""
-        if self.state.has_old_metadata:
-            raise CloseConnection("the disk of this node hangs, and its metadata is outdated")
 
     def view_of(self, listener_name: str) -> ListenerView:
         """The cluster as clients of this listener see it."""

@@ -17,6 +17,7 @@ from millstream.broker.coordination import partition_for
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.handler_support import Services
 from millstream.broker.handler_support.access import split
+from millstream.broker.handler_support.outdated_leaders import require_current_leaders
 from millstream.broker.metadata import CONSUMER_OFFSETS, NO_LEADER, SHARE_GROUP_STATE, TRANSACTION_STATE
 from millstream.broker.request import RequestContext
 from millstream.broker.security import CLUSTER_ACTION, CLUSTER_NAME, DESCRIBE_GROUP, DESCRIBE_TRANSACTIONAL_ID
@@ -47,7 +48,7 @@ async def handle(
     services: Services, context: RequestContext, request: FindCoordinatorRequest
 ) -> FindCoordinatorResponse:
     """Find the coordinator of each key. If a key is given several times, it is answered once."""
-    services.require_current_metadata()
+    require_current_leaders(services, context.session, is_search=True)
     is_batched = context.api_version >= BATCHED_KEYS_MIN_VERSION
     keys: Sequence[str] = request.coordinator_keys if is_batched else [request.key]
     denied: list[tuple[str, KafkaError]] = []
@@ -57,9 +58,7 @@ async def handle(
         keys, denied = await services.slices.run(split(services, context, permission, keys, name_of))
     refusal = await _refusal(services, context, request.key_type) if keys else None
     if keys and refusal is None:
-        await services.departures.confirm(
-            await services.slices.run(_coordinator_ids(services, context, request.key_type, keys))
-        )
+        await services.departures.confirm(await services.slices.run(_coordinator_ids(services, request.key_type, keys)))
     found = await services.slices.run(_find_all(services, context, request.key_type, keys, refusal))
     found += [_refused(key, error) for key, error in denied]
     if is_batched:
@@ -110,7 +109,7 @@ def _find(
     if key_type == SHARE_KEY and SHARE_PARTITION.fullmatch(key) is None:
         return _refused(key, KafkaError(ErrorCode.INVALID_REQUEST, "the key must be group:topic id:partition"))
     try:
-        node_id, host, port = _reachable(services, context, _coordinator_id(services, context, key_type, key))
+        node_id, host, port = _reachable(services, context, _coordinator_id(services, key_type, key))
     except KafkaError as error:
         return _refused(key, error)
     return Coordinator(key=key, node_id=node_id, host=host, port=port, error_message=None)
@@ -122,22 +121,17 @@ def _refused(key: str, error: KafkaError) -> Coordinator:
     )
 
 
-def _coordinator_ids(
-    services: Services, context: RequestContext, key_type: int, keys: Sequence[str]
-) -> Steps[set[int]]:
+def _coordinator_ids(services: Services, key_type: int, keys: Sequence[str]) -> Steps[set[int]]:
     coordinator_ids = set()
     for key in keys:
-        coordinator_ids.add(_coordinator_id(services, context, key_type, key))
+        coordinator_ids.add(_coordinator_id(services, key_type, key))
         yield
     return coordinator_ids
 
 
-def _coordinator_id(services: Services, context: RequestContext, key_type: int, key: str) -> int:
+def _coordinator_id(services: Services, key_type: int, key: str) -> int:
     topic = services.metadata.image.topics_by_name.get(TOPICS[key_type])
-    if topic is None:
-        return NO_LEADER
-    partition = topic.partitions[partition_for(key, len(topic.partitions))]
-    return services.view_of(context.session.listener_name).leader(topic.topic_id, partition)
+    return NO_LEADER if topic is None else topic.partitions[partition_for(key, len(topic.partitions))].leader
 
 
 def _reachable(services: Services, context: RequestContext, node_id: int) -> tuple[int, str, int]:

@@ -30,6 +30,7 @@ from millstream.broker.handler_support.access import (
 )
 from millstream.broker.handler_support.all_topics import EncodedTopics, is_large
 from millstream.broker.handler_support.mutation_quota import Mutations
+from millstream.broker.handler_support.outdated_leaders import require_current_leaders
 from millstream.broker.metadata import MetadataImage, PartitionImage, TopicImage, is_internal, topic_name_problem
 from millstream.broker.metadata.listener_view import ListenerView, PartitionView
 from millstream.broker.request import EncodedResponse, RequestContext
@@ -66,9 +67,9 @@ Refusals = Mapping[str, ErrorCode]
 def handle(
     services: Services, context: RequestContext, request: MetadataRequest
 ) -> MetadataResponse | Coroutine[Any, Any, MetadataResponse | EncodedResponse]:
-    services.require_current_metadata()
     if _is_malformed(context.api_version, request.topics or []):
         return _refusal(services, context, request)
+    require_current_leaders(services, context.session, is_search=request.topics != [])
     if _wants_all(context.api_version, request) and is_large(services.metadata.image):
         return _answer_all(services, context, request)
     missing = services.slices.start(_to_create(services, context, request))

@@ -47,6 +47,10 @@ class NodeState:
     # The disk hangs, and this node receives no more changes of the metadata.
     has_old_metadata: bool = False
 
+    @property
+    def is_cut_off(self) -> bool:
+        return self.is_isolated and not self.has_leases
+
     def why_not_serving(self) -> str:
         """Why this node does not answer clients. Empty if it does."""
         if self.waits_for_controller:
@@ -55,7 +59,7 @@ class NodeState:
             return self.waits_for_setup
         if not self.serves_clients:
             return "the node is starting or stopping"
-        return "the node cannot reach a controller" if self.is_isolated and not self.has_leases else ""
+        return "the node cannot reach a controller" if self.is_cut_off else ""
 
 
 class NodeHealth:

@@ -48,19 +48,10 @@ class ListenerView:
         """(host, port) of all brokers that the clients can reach."""
         return self._endpoints
 
-    def leader(self, topic_id: bytes, partition: PartitionImage) -> int:
-        """The broker to which clients send their requests for a partition, or NO_LEADER.
-
-        If this node has stopped leading and has not learned of a successor, that is the replica that the controller
-        elects next. It leads by now, or knows more. With NO_LEADER, a client that is only connected to this node would
-        ask it again for ever."""
-        if partition.leader != self._node_id or not self._has_given_up(topic_id, partition.partition):
-            return partition.leader
-        others = (each for each in partition.replicas if each != self._node_id and each in partition.isr)
-        return next(others, NO_LEADER)
-
     def partition(self, topic_id: bytes, partition: PartitionImage) -> PartitionView:
-        endpoints, leader_id = self._endpoints, self.leader(topic_id, partition)
+        endpoints, leader_id = self._endpoints, partition.leader
+        if leader_id == self._node_id and self._has_given_up(topic_id, partition.partition):
+            leader_id = NO_LEADER
         offline = [node_id for node_id in partition.replicas if node_id not in endpoints]
         if leader_id in endpoints:
             return PartitionView(ErrorCode.NONE, leader_id, offline)

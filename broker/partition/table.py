@@ -282,11 +282,6 @@ class PartitionTable:
         if waits:
             await asyncio.wait(waits)
 
-    def resume_roles(self) -> None:
-        """Take the roles that the image assigns, after `resign_all`."""
-        self._has_resigned_all = False
-        self._assign_roles()
-
     def require_leases(self, has_lease: HasLease | None) -> None:
         """Lead only the partitions for which `has_lease` is true. None ends this."""
         self._has_lease = has_lease

@@ -44,8 +44,8 @@ def test_isolated_broker_leads_no_partition_until_it_is_connected_again(tmp_path
         with cluster.links.cut(victim, *others):
             # The isolated broker and the controller detect it independently.
             wait_until(lambda: victim not in set.union(*metadata_from(elsewhere)), "the metadata omits it")
-            wait_until(lambda: metadata_from(alone)[1] <= set(others), "it sends clients to the others")
+            wait_until(lambda: victim not in metadata_from(alone)[1], "it has stopped leading")
             assert victim in metadata_from(alone)[0]
 
         wait_until(lambda: victim in metadata_from(elsewhere)[0], "the broker is no longer fenced")
-        assert metadata_from(alone)[1] <= set(others), "the other brokers lead, also according to this one"
+        wait_until(lambda: metadata_from(alone)[1] <= set(others), "the others lead, also according to this one")

@@ -54,8 +54,8 @@ def test_followers_rejoin_the_isr_when_a_leader_resumes_in_the_same_epoch() -> N
     cluster = cluster_with_topic({"replica.lag.time.max.ms": "1000"})
     leader = leader_of(cluster)
     assert leader.process is not None and leader.table is not None
-    leader.process.loop.call_soon(leader.table.resign_all)
-    leader.process.loop.call_soon(leader.table.resume_roles)
+    leader.process.loop.call_soon(leader.table.require_leases, lambda topic_id, assigned: False)
+    leader.process.loop.call_soon(leader.table.require_leases, None)
     cluster.world.run_for(5)
     assert cluster.is_healed()
     cluster.world.close()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from itertools import permutations
 
 import pytest
@@ -11,6 +12,7 @@ from millstream.protocol.messages.metadata import MetadataRequest, MetadataReque
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from millstream.protocol.records import Record, build_batch
 from simulation.clients import Connection
+from simulation.clients.connection import Disconnected
 from simulation.cluster import CLIENT_PORT, CONTROLLER_PORT
 from simulation.test_cluster_scenarios import TOPIC, cluster_with_topic, controller_of, leader_of
 from simulation.test_transaction_scenarios import address_of, commit, create_topic, run, start_cluster
@@ -92,7 +94,7 @@ def test_leader_that_is_cut_off_keeps_only_partitions_with_one_replica(cluster, 
     topics = [MetadataRequestTopic(name=name) for name in ("three", "one")]
     metadata = run(cluster, call(cluster, leader, MetadataRequest(topics=topics)))
     assert leader.node_id in [broker.node_id for broker in metadata.brokers]
-    assert [topic.partitions[0].leader_id for topic in metadata.topics] == [successor.node_id, leader.node_id]
+    assert [topic.partitions[0].leader_id for topic in metadata.topics] == [-1, leader.node_id]
     cluster.world.run_for(1)
     cluster.world.network.restore_all()
     cluster.world.poll_until(cluster.is_quiet, within_s=15, what="the broker is back")
@@ -134,3 +136,24 @@ def test_leader_serves_again_when_its_followers_return_before_a_controller(clust
 
     cluster.world.run_until(lambda: leader.leads(TOPIC, 0), within_s=5)
     assert produce(cluster, leader) is ErrorCode.NONE
+
+
+@pytest.mark.parametrize("others_run", [True, False])
+def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_serve_it(cluster, others_run):
+    leader = leader_of(cluster)
+    for other in others(cluster, leader):
+        if others_run:
+            cluster.world.network.cut(leader.machine.name, other.machine.name)
+        else:
+            other.kill()
+    cluster.world.run_for(2 * SESSION_S)
+    connection = run(cluster, Connection.open(address_of(cluster, leader), "client", 0))
+    request, answers = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)]), 0
+
+    with contextlib.suppress(Disconnected):
+        while answers < 6:
+            run(cluster, connection.call(request, version=9, within_s=2))
+            answers += 1
+            cluster.world.run_for(1)
+
+    assert answers == (3 if others_run else 6)

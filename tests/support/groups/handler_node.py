@@ -19,6 +19,7 @@ from millstream.broker.handlers import (
     offset_fetch,
     sync_group,
 )
+from millstream.broker.health.node import NodeState
 from millstream.broker.metadata import (
     CONSUMER_OFFSETS,
     SHARE_GROUP_STATE,
@@ -108,6 +109,7 @@ class HandlerNode:
             controller=self.controller,
             departures=SingleBroker(),
             node_id=1,
+            state=NodeState(),
         )
 
     def send(self, key: ApiKey, version: int, request: Any, *, listener: str = "PLAINTEXT") -> Any:

@@ -1,0 +1,35 @@
+"""Sends clients to other nodes while this one cannot know the leaders: it is cut off, or its disk hangs.
+
+Clients ask for leaders on a connection that is open already. One that is only connected to this node would ask it for
+ever. So its connection is closed, and it chooses another broker.
+"""
+
+from __future__ import annotations
+
+from millstream.broker.handler_support import Services
+from millstream.broker.request import CloseConnection, Session
+
+# A connection is closed when its client has kept asking for this long. An election is usually over by then.
+SEARCH_MS_MAX = 2500
+# Clients that lack a leader ask about once a second. After this pause, a client has found it elsewhere.
+PAUSE_MS_MAX = 2000
+
+
+def require_current_leaders(services: Services, session: Session, *, is_search: bool) -> None:
+    """Raises CloseConnection. `is_search`: the client asks for leaders or coordinators, not only for the brokers."""
+    if services.state.has_old_metadata:
+        raise CloseConnection("the disk of this node hangs, and its metadata is outdated")
+    if not services.state.is_cut_off or not is_search or session.is_internal:
+        return
+    now_ms = services.clock.monotonic_ms()
+    first_ms, last_ms = session.search_ms or (now_ms, now_ms)
+    if now_ms - last_ms > PAUSE_MS_MAX:
+        first_ms = now_ms
+    session.search_ms = (first_ms, now_ms)
+    if now_ms - first_ms >= SEARCH_MS_MAX and _others_may_have_controller(services):
+        raise CloseConnection("this node is cut off, so the client must ask another one for leaders")
+
+
+def _others_may_have_controller(services: Services) -> bool:
+    voters = services.quorum.configuration.voters
+    return 2 * len(set(voters) - services.quorum.watch.lost - {services.node_id}) > len(voters)
