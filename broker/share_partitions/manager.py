@@ -18,6 +18,7 @@ from millstream.broker.share_partitions.dead_letter_queues import DeadLetterCoun
 from millstream.broker.share_partitions.dead_letters import WaitingLetters
 from millstream.broker.share_partitions.deletion_watch import DeletionWatch
 from millstream.broker.share_partitions.fetch import FetchCall, FetchSender, refused_later
+from millstream.broker.share_partitions.member_limits import fetch_wait_ms
 from millstream.broker.share_partitions.sessions import (
     RENEW_MIN_VERSION,
     Batches,
@@ -59,6 +60,7 @@ class SharePartitionManager:
         self.config_of = config_of
         self.expired_locks = self._share_partitions.expired_locks
         self._queues = queues
+        self._publisher = publisher
         self._partitions = partitions
         partitions.on_leadership(self._share_partitions.leadership_changed)
         self._members = ShareMembers(
@@ -201,7 +203,14 @@ class SharePartitionManager:
             await self._members.end(session)
         if epoch == FINAL_EPOCH or request.is_renew_ack:
             return await self._slices.run(call.response())
-        return await call.run(request.max_wait_ms)
+        wait_ms = fetch_wait_ms(
+            request.max_wait_ms,
+            self.config_of(group_id),
+            sender.session.client_software_name,
+            brokers=len(self._publisher.image.brokers),
+            sessions=len(sessions),
+        )
+        return await call.run(wait_ms)
 
     async def acknowledge(
         self, sender: Sender, request: ShareAcknowledgeRequest

@@ -29,6 +29,19 @@ FIRST_RECORDS = 10
 # librdkafka and the clients that are built on it, by the name of their software. They use v1 of ShareFetch, which can
 # neither limit a delivery nor renew a lock.
 _LIBRDKAFKA = ("librdkafka", "confluent-kafka")
+# The shortened wait of a fetch, for each share session of the broker. Idle members then send 200 requests/s at most.
+WAIT_MS_PER_SESSION = 5
+WAIT_MS_MIN = 25
+
+
+def fetch_wait_ms(asked_ms: int, config: GroupConfig, software_name: str, *, brokers: int, sessions: int) -> int:
+    """How long a fetch may wait for records.
+
+    librdkafka asks one broker after the other. With a limit, it reads all partitions, and would wait at each broker
+    without records between two small deliveries."""
+    if brokers > 1 and config.share_member_max_record_locks and software_name.startswith(_LIBRDKAFKA):
+        return min(asked_ms, max(WAIT_MS_MIN, WAIT_MS_PER_SESSION * sessions))
+    return asked_ms
 
 
 @dataclass(slots=True)

@@ -134,8 +134,7 @@ def read_records(
         if not warning and timestamp < rules.kept_from_ms:
             warning = (
                 f"{Place(file.path, number)}: the timestamp is so old that retention deletes the record, and it is "
-                "written only once. Set `retention.ms: -1` for the topic, or remove the timestamps. If records are "
-                "already missing, delete the topic, too"
+                "written only once. Set `retention.ms: -1` for the topic, or remove the timestamps"
             )
         if into is not None:
             into[partition].append(record)

@@ -4,7 +4,7 @@ import pytest
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.config.group_configs import group_config
-from millstream.broker.share_partitions.member_limits import MemberLimits
+from millstream.broker.share_partitions.member_limits import MemberLimits, fetch_wait_ms
 
 BROKER = BrokerConfig.from_properties({"node.id": "1"})
 CONFIG = group_config(BROKER, {})
@@ -53,3 +53,20 @@ def test_first_expiry_of_a_new_member_is_logged(caplog):
         limits.expired("g", "m", count)
 
     assert (limits.of("g", "m", CONFIG), len(caplog.messages)) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("software", "limit", "brokers", "sessions", "wait_ms"),
+    [
+        ("librdkafka", "1", 3, 3, 25),
+        ("librdkafka", "1", 3, 20, 100),
+        ("librdkafka", "1", 3, 200, 500),
+        ("librdkafka", "1", 1, 3, 500),
+        ("librdkafka", "0", 3, 3, 500),
+        ("apache-kafka-java", "1", 3, 3, 500),
+    ],
+)
+def test_member_that_asks_brokers_in_turn_waits_briefly_at_each(software, limit, brokers, sessions, wait_ms):
+    config = group_config(BROKER, {"share.member.max.record.locks": limit})
+
+    assert fetch_wait_ms(500, config, software, brokers=brokers, sessions=sessions) == wait_ms
