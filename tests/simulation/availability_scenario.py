@@ -12,6 +12,7 @@ from __future__ import annotations
 import logging
 
 from simulation.invariants_of_availability import Availability
+from simulation.operator_workload import start_patient_clients
 from simulation.scenario import HEALED_WITHIN_S, Outcome, Scenario
 from simulation.silent_faults import SILENT_FAULTS, cut
 from simulation.simulated_broker import SimulatedBroker
@@ -32,15 +33,15 @@ PAUSES_S = (0.0, 0.3, 1.5, 4.0)
 LASTS_S = (5.0, 5.0, 10.0)
 # After this time, TCP's next retransmission is later than `WRITABLE_WITHIN_S`.
 LONG_CUT_S = 27.0
-# One of this many seeds has transactional clients.
-SEEDS_WITH_TRANSACTIONS = 4
+# Seeds take turns with these. Most have clients that do little, because episodes are long.
+CLIENTS = (*[start_patient_clients] * 4, start_clients, start_transactional_clients)
 
 
 class AvailabilityScenario(Scenario):
     def __init__(
         self, seed: int, *, episodes: tuple[str, ...] = EPISODES, sicknesses: tuple[str, ...] = SICKNESSES
     ) -> None:
-        clients = start_transactional_clients if seed % SEEDS_WITH_TRANSACTIONS == 3 else start_clients
+        clients = CLIENTS[seed % len(CLIENTS)]
         super().__init__(seed, start_clients=clients, faults_max=EPISODES_MAX, kinds=PRELUDES)
         self.soak_switch = " --availability"
         self.world.network.backs_off = True
@@ -81,13 +82,18 @@ class AvailabilityScenario(Scenario):
 
     def _sick_node(self) -> None:
         victim = self.rng.choice(list(self.cluster.brokers.values()))
-        for number, sickness in enumerate(self.rng.choices(self._sicknesses, k=self.rng.choice((1, 1, 2, 3)))):
+        chosen = self.rng.choices(self._sicknesses, k=self.rng.choice((1, 1, 2, 3)))
+        if len(chosen) > 1:
+            # After another fault, `min.insync.replicas` may need the slow replica. Writes then go at its pace.
+            chosen = ["somewhat_slow_syncs" if each == "slow_syncs" else each for each in chosen]
+        for number, sickness in enumerate(chosen):
             if number:
                 self._pause()
             self._begin(sickness, victim)
-            if self.rng.random() < FORGOTTEN_CONNECTIONS_SHARE:
+            if forgets := self.rng.random() < FORGOTTEN_CONNECTIONS_SHARE:
                 self.faults.start_fault("forget_connections")
-            self.availability.expect(healthy=self.cluster.brokers.keys() - {victim.node_id})
+            healthy = self.cluster.brokers.keys() - {victim.node_id}
+            self.availability.expect(healthy, is_single_fault=not (number or forgets))
         self.world.run_for(self.rng.choice(LASTS_S))
         self._wait_until_writable()
 

@@ -299,4 +299,12 @@ KINDS = (
     "disk_error",
     "full_disk",
     "clock_jump",
+    "forget_connections",
+    "controller_away",
+    "hung_syncs",
+    "hung_writes",
+    "slow_syncs",
+    "black_hole",
+    "blocked_controller_port",
+    "slow_name",
 )

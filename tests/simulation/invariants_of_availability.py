@@ -41,13 +41,13 @@ class Availability:
         self.acknowledgements: list[Acknowledgement] = []
         self.healthy: Collection[int] = ()
         self.only_controller_is_away = False
-        # The partitions that must become writable, and since when. A sick leader that removes its healthy followers
-        # from the in-sync set does not end this.
+        # The partitions that must become writable, and since when.
         self.due_s: dict[TopicPartition, float] = {}
         self.cut_off_s: dict[int, float] = {}
         self.replaced_s: dict[tuple[int, TopicPartition], float] = {}
         self._written_s = dict.fromkeys(PARTITIONS, 0.0)
         self._changed_s = 0.0
+        self._is_single_fault = False
         self._newest = EMPTY_IMAGE
         self._probes: list[Probe] = []
 
@@ -70,8 +70,14 @@ class Availability:
         while self._probes:
             self._probes.pop().stop()
 
-    def expect(self, healthy: Collection[int], *, only_controller_is_away: bool = False) -> None:
-        """From now on, these nodes have no fault and reach each other."""
+    def expect(
+        self, healthy: Collection[int], *, is_single_fault: bool = False, only_controller_is_away: bool = False
+    ) -> None:
+        """From now on, these nodes have no fault and reach each other.
+
+        With a single fault, it is no excuse that a sick leader has removed its healthy followers from the in-sync set.
+        With several, it may have done so for a cut link, before its disk was known to hang."""
+        self._is_single_fault = is_single_fault
         self.healthy, self.only_controller_is_away = healthy, only_controller_is_away
         self._changed_s = self.world.now_s
         self.due_s.clear()
@@ -114,6 +120,8 @@ class Availability:
             assigned = self.assigned(partition)
             if self.world.now_s >= self._changed_s + IN_FLIGHT_S and set(assigned.isr) & set(self.healthy):
                 self.due_s.setdefault(partition, self.world.now_s)
+            elif not self._is_single_fault:
+                self.due_s.pop(partition, None)
             for node_id in assigned.replicas:
                 self._note(self.replaced_s, (node_id, partition), assigned.leader not in (node_id, NO_LEADER))
 

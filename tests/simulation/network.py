@@ -107,6 +107,8 @@ class Network:
     def restore_all(self) -> None:
         self._cut.clear()
         self._closed_ports.clear()
+        self.names.clear()
+        self.lookup_delays_s.clear()
         self.retransmit()
 
     def is_cut(self, source: str, target: str) -> bool:

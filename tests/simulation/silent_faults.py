@@ -12,6 +12,8 @@ from simulation.simulated_broker import SimulatedBroker
 End = Callable[[], None]
 
 SLOW_SYNCS_S = (1.5, 4.0)
+SOMEWHAT_SLOW_SYNCS_S = 0.25
+SLOW_LOOKUP_S = 10.0
 
 
 def hung_syncs(cluster: SimulatedCluster, victim: SimulatedBroker, rng: Random) -> End:
@@ -26,6 +28,12 @@ def hung_writes(cluster: SimulatedCluster, victim: SimulatedBroker, rng: Random)
 
 def slow_syncs(cluster: SimulatedCluster, victim: SimulatedBroker, rng: Random) -> End:
     victim.machine.disk_delays.slow_down(SYNCS, rng.choice(SLOW_SYNCS_S))
+    return victim.machine.disk_delays.release
+
+
+def somewhat_slow_syncs(cluster: SimulatedCluster, victim: SimulatedBroker, rng: Random) -> End:
+    """Requests still end within their timeouts."""
+    victim.machine.disk_delays.slow_down(SYNCS, SOMEWHAT_SLOW_SYNCS_S)
     return victim.machine.disk_delays.release
 
 
@@ -55,6 +63,21 @@ def blocked_data_port(cluster: SimulatedCluster, victim: SimulatedBroker, rng: R
 
 def blocked_controller_port(cluster: SimulatedCluster, victim: SimulatedBroker, rng: Random) -> End:
     return _block(cluster, victim, rng, CONTROLLER_PORT)
+
+
+def slow_name(cluster: SimulatedCluster, victim: SimulatedBroker, rng: Random) -> End:
+    """Look-ups of its name take long, and may then fail. Its connections are reset, so that new ones are needed."""
+    network, name = cluster.world.network, victim.machine.name
+    network.lookup_delays_s[name] = SLOW_LOOKUP_S
+    network.names[name] = rng.choice(([name], []))
+    for link in _links_of(cluster, victim):
+        network.break_connections(*link)
+
+    def end() -> None:
+        network.lookup_delays_s.pop(name, None)
+        network.names.pop(name, None)
+
+    return end
 
 
 def cut(cluster: SimulatedCluster, links: Sequence[tuple[str, str]]) -> End:
@@ -93,11 +116,13 @@ SILENT_FAULTS = {
         hung_syncs,
         hung_writes,
         slow_syncs,
+        somewhat_slow_syncs,
         black_hole,
         cut_off,
         cut_link,
         one_way_links,
         blocked_data_port,
         blocked_controller_port,
+        slow_name,
     )
 }
