@@ -328,7 +328,7 @@ class BrokerManager:
             logger.info(
                 "broker %d does not lead again yet: it has failed %d times", node_id, self.relapses.count(node_id)
             )
-        records = decide_preferred_leaders(self._proposals.image, unreachable | waiting)
+        records = decide_preferred_leaders(self._proposals.image, unreachable | waiting | self._disks.sick())
         if not records:
             return
         logger.info("moving the leadership of %d partitions back to their preferred leaders", len(records))

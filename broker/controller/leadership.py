@@ -226,6 +226,17 @@ def decide_shutdown(
     return decide_broker_gone(image, node_id, comes_back=True, silent=silent, avoided=avoided)
 
 
+def decide_other_leaders(image: MetadataImage, node_id: int, excluded: Collection[int]) -> list[PartitionChangeRecord]:
+    """Move the leadership of a broker to in-sync replicas that are not `excluded`. The broker stays in sync."""
+    records = []
+    for topic_id, partition, _ in partitions_in_sync(image, node_id):
+        if partition.leader == node_id:
+            able = [each for each in {*partition.isr} - {node_id, *excluded} if may_lead(image, partition, each)]
+            if able:
+                records.append(_change(topic_id, partition, leader=choose_leader(partition.replicas, able)))
+    return records
+
+
 def decide_unreachable_leaders(
     image: MetadataImage, unreachable: Mapping[int, Collection[int]]
 ) -> list[PartitionChangeRecord]:
@@ -269,7 +280,7 @@ def decide_preferred_leaders(
 ) -> list[PartitionChangeRecord]:
     """Move leadership back to each preferred leader that is active and in sync.
 
-    `avoided` brokers get no leadership: some follower cannot fetch from them, or they have failed again and again."""
+    `avoided` brokers get no leadership: they are unreachable, have sick disks, or have failed again and again."""
     records = []
     for topic_id, topic in image.topics_by_id.items():
         for partition in topic.partitions:

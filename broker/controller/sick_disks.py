@@ -9,7 +9,7 @@ sets and joins none. It keeps the partitions of which it has the last complete r
 | is demoted | its disk has been about as fast as the others for a while, which doubles with each relapse |
 
 A slow replica is better than none. So unless its disk hangs, a broker is active while a partition needs it for
-`min.insync.replicas`, or as its leader.
+`min.insync.replicas`, or as its leader. It then only hands over its leadership.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from millstream.broker.config import BrokerConfig, topic_value
 from millstream.broker.controller.broker_changes import BrokerChanges
 from millstream.broker.controller.leadership import (
     decide_broker_back,
+    decide_other_leaders,
     decide_shutdown,
     is_active,
     unclean_elections_allowed,
@@ -93,6 +94,10 @@ class SickDisks:
         """Whether all brokers should probe their disks, because one of them is in doubt."""
         return self._monotonic_ms() < self._probes_until_ms
 
+    def sick(self) -> set[int]:
+        """The brokers whose disks hang or are slow."""
+        return {node_id for node_id, disk in self._disks.items() if disk.report and disk.report.delay_ms}
+
     def reported(self, node_id: int, report: DiskReport | None, silent: Collection[int]) -> None:
         """Handle the heartbeat of an unfenced broker that is not stopping. `silent` brokers may have failed."""
         broker, disk = self._changes.image.brokers[node_id], self._disks.setdefault(node_id, _Disk())
@@ -119,7 +124,10 @@ class SickDisks:
         if any(disk.report is None for disk in self._disks.values()):
             return  # a node of an earlier release may become the controller, and would never reinstate the broker
         use = self._use_of(node_id)
-        if not use.is_replicated or (use.is_needed and not report.hangs):
+        if not use.is_replicated:
+            return
+        if use.is_needed and not report.hangs:
+            self._move_leadership(node_id, report, silent)
             return
         demotion = BrokerChangeRecord(node_id, broker.broker_epoch, in_controlled_shutdown=True)
         moves = decide_shutdown(self._changes.image, node_id, silent=silent, avoided=self._relapses.waiting())
@@ -133,6 +141,23 @@ class SickDisks:
                 others_ms,
                 len(moves),
                 self._recovery_s(node_id),
+            )
+
+    def _move_leadership(self, node_id: int, report: DiskReport, silent: Collection[int]) -> None:
+        image, disk, excluded = self._changes.image, self._disks[node_id], frozenset({*silent, *self.sick()})
+        if disk.handed_over == (image.metadata_offset, excluded):
+            return
+        moves = decide_other_leaders(image, node_id, excluded)
+        if not moves:
+            disk.handed_over = image.metadata_offset, excluded
+        elif self._changes.submit(moves, f"could not move the leadership of broker {node_id}"):
+            self._relapses.add(node_id)
+            logger.warning(
+                "moving the leadership of %d partitions from broker %d: its disk %s. It stays in sync, because "
+                "min.insync.replicas of some partitions needs it",
+                len(moves),
+                node_id,
+                report.symptom,
             )
 
     def _others_ms(self, node_id: int) -> int | None:

@@ -243,15 +243,19 @@ def test_slow_node_returns_when_another_one_fails(scene):
     scene.assert_writable()
 
 
-def test_slow_node_stays_when_a_topic_needs_all_its_replicas(scene):
+def test_slow_node_stays_in_sync_as_a_follower_when_a_topic_needs_all_its_replicas(scene):
     scene.create("pairs", replicas=2)
     scene.keep_producing()
     scene.follower.machine.disk_delays.slow_down(SYNCS, 0.6)
 
-    scene.world.run_for(10)
+    scene.until(lambda: not scene.led_by(scene.follower), 5)
+    moved = scene.partitions()
+    scene.world.run_for(5)
 
-    assert scene.led_by(scene.follower)
+    assert scene.partitions() == moved and scene.cluster.is_healed()
     scene.assert_writable("pairs")
+    scene.follower.machine.disk_delays.release()
+    scene.until(lambda: scene.led_by(scene.follower), 5)
 
 
 def test_controller_hands_over_when_it_cannot_store_an_entry(scene):
