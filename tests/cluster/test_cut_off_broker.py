@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from support.processes.cluster_process import IMPATIENT
 from support.processes.proxied_cluster import ProxiedCluster
 from support.waiting import wait_until
 
@@ -26,7 +25,7 @@ def metadata_from(connection: Connection) -> tuple[set[int], set[int]]:
 
 
 def test_isolated_broker_leads_no_partition_until_it_is_connected_again(tmp_path: Path) -> None:
-    with ProxiedCluster(tmp_path, settings=IMPATIENT) as cluster:
+    with ProxiedCluster(tmp_path) as cluster:
         controller = (
             Connection("127.0.0.1", cluster.client_ports[1], timeout_s=PATIENCE_S)
             .send(MetadataRequest(topics=[]), MetadataResponse)

@@ -10,7 +10,6 @@ from collections.abc import Iterator
 
 import pytest
 from support.log import records_of
-from support.processes.cluster_process import PATIENT
 from support.processes.confluent import deliver, producer
 from support.processes.raw_client import RawClient
 from support.processes.share_consumers import configure_group
@@ -30,7 +29,7 @@ DEADLINE_S = 60.0
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[millstream.Cluster]:
-    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3, **PATIENT}) as cluster:
+    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3}) as cluster:
         yield cluster
 
 

@@ -5,7 +5,6 @@ import time
 import urllib.request
 
 import pytest
-from support.processes.cluster_process import PATIENT
 from support.processes.confluent import deliver, producer
 from support.processes.raw_client import RawClient
 from support.processes.share_consumers import configure_group
@@ -25,7 +24,7 @@ DEADLINE_S = 60
 
 @pytest.fixture(scope="module")
 def cluster():
-    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3, **PATIENT}) as cluster:
+    with millstream.Cluster(nodes=3, settings={"admin.port": 0, "default.replication.factor": 3}) as cluster:
         yield cluster
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.faults.cluster_scenario import PROGRESS_TIMEOUT_S, create_topic, loaded
-from support.processes.cluster_process import IMPATIENT, ClusterProcess
+from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.waiting import wait_until
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.mostly_exhaustive
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcess]:
     """One cluster for all tests. At the end of each test, all nodes run and are in sync."""
-    settings = {"log.segment.bytes": "1048576", **IMPATIENT}
+    settings = {"log.segment.bytes": "1048576"}
     with ClusterProcess(tmp_path_factory.mktemp("cluster"), settings=settings) as running:
         yield running
 

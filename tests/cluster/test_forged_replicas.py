@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.faults.wire import Wire, produce_request
 from support.log.batches import batch
-from support.processes.cluster_process import ClusterProcess
+from support.processes.cluster_process import LONG_SESSION, ClusterProcess
 from support.processes.ports import free_ports
 
 from millstream.protocol.errors import ErrorCode
@@ -40,7 +40,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[TwoListeners]:
 class TwoListeners(ClusterProcess):
     def __init__(self, directory: Path) -> None:
         self.internal_ports = dict(enumerate(free_ports(3), 1))
-        super().__init__(directory)
+        super().__init__(directory, settings=LONG_SESSION)
         for node_id, node in self.nodes.items():
             internal = f"INTERNAL://127.0.0.1:{self.internal_ports[node_id]}"
             node.settings["listeners"] += f",{internal}"

@@ -11,7 +11,7 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ClusterMetadata
 from support.faults.cluster_scenario import PROGRESS_TIMEOUT_S, loaded
 from support.faults.small_disk import SmallDisk, mounted
-from support.processes.cluster_process import IMPATIENT, ClusterProcess
+from support.processes.cluster_process import ClusterProcess
 
 pytestmark = pytest.mark.exhaustive
 
@@ -28,7 +28,7 @@ def small_disk(tmp_path: Path) -> Iterator[SmallDisk]:
 @pytest.fixture
 def cluster(tmp_path: Path, small_disk: SmallDisk) -> Iterator[ClusterProcess]:
     # Small journal segments, so that no preallocated space is left when the disk is full.
-    settings = {"journal.profile": "low", "log.segment.bytes": "1048576", **IMPATIENT}
+    settings = {"journal.profile": "low", "log.segment.bytes": "1048576"}
     cluster = ClusterProcess(tmp_path, settings=settings)
     cluster.nodes[SMALL].settings["log.dirs"] = str(small_disk.path / "data")
     with cluster:

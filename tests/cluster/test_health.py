@@ -9,7 +9,7 @@ from threading import Event, Thread
 import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from support.processes.cluster_process import IMPATIENT, ClusterProcess
+from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import wait_until_all_in_sync
 from support.waiting import wait_until
 
@@ -24,8 +24,8 @@ BACKLOG_RECORDS = 100
 
 
 @pytest.fixture
-def cluster(tmp_path, request):
-    settings = {"admin.port": "0", "min.insync.replicas": "2", **getattr(request, "param", {})}
+def cluster(tmp_path):
+    settings = {"admin.port": "0", "min.insync.replicas": "2"}
     with ClusterProcess(tmp_path, settings=settings) as running:
         yield running
 
@@ -70,7 +70,6 @@ def test_no_node_may_stop_while_the_other_controllers_are_no_majority(cluster, c
     wait_until(lambda: health(cluster, capfd)[0] == 0)
 
 
-@pytest.mark.parametrize("cluster", [IMPATIENT], ids=["impatient"], indirect=True)
 def test_controller_that_hangs_counts_as_failed(cluster, capfd):
     """Nothing is written to the metadata log meanwhile, so the controller lacks no entries."""
     with cluster.paused(3):

@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka import KafkaError, Message
 from support.faults.cluster_scenario import create_topic as create_replicated_topic
 from support.processes.broker_process import BrokerProcess, StartBroker
-from support.processes.cluster_process import IMPATIENT, ClusterProcess
+from support.processes.cluster_process import ClusterProcess
 from support.processes.cluster_waits import leaders, wait_until_all_in_sync
 from support.processes.confluent import DEADLINE_S, create_topic, producer, read_partition
 
@@ -128,7 +128,7 @@ def test_large_records_survive_kills_of_a_single_node(start_broker: StartBroker)
 
 
 def test_large_records_survive_kills_of_their_leaders(tmp_path: Path) -> None:
-    with ClusterProcess(tmp_path, settings={"log.segment.bytes": "10000000", **IMPATIENT}) as cluster:
+    with ClusterProcess(tmp_path, settings={"log.segment.bytes": "10000000"}) as cluster:
         create_replicated_topic(cluster.bootstrap, TOPIC, 2, partitions=1)
         with writing(cluster.bootstrap) as writer:
             for _ in range(KILLS):
@@ -148,7 +148,7 @@ def test_large_records_survive_kills_of_their_leaders(tmp_path: Path) -> None:
 
 def test_follower_catches_up_without_new_writes_when_it_missed_more_than_one_response(tmp_path: Path) -> None:
     partitions, batches = 12, 3
-    with ClusterProcess(tmp_path, settings={"replica.fetch.response.max.bytes": "2000000", **IMPATIENT}) as cluster:
+    with ClusterProcess(tmp_path, settings={"replica.fetch.response.max.bytes": "2000000"}) as cluster:
         create_replicated_topic(cluster.bootstrap, TOPIC, 2, partitions=partitions)
         wait_until_all_in_sync(cluster, TOPIC)
         follower, *_ = cluster.nodes.values()

@@ -10,7 +10,6 @@ import pytest
 from support.faults.cluster_scenario import create_topic, loaded
 from support.faults.wire import PRODUCE_VERSION, Wire, produce_request
 from support.log.batches import batch, records_of
-from support.processes.cluster_process import IMPATIENT
 from support.processes.proxied_cluster import ProxiedCluster
 from support.waiting import wait_until
 
@@ -24,7 +23,7 @@ POLL_S = 0.05
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[ProxiedCluster]:
-    with ProxiedCluster(tmp_path, settings=IMPATIENT) as running:
+    with ProxiedCluster(tmp_path) as running:
         yield running
 
 

@@ -12,7 +12,6 @@ import pytest
 from confluent_kafka import Consumer, TopicPartition
 from support.mirrors import Mirrored, connected, stored_batches
 from support.mirrors.disks import exchange_disk, save_disk
-from support.processes.cluster_process import PATIENT
 from support.processes.cluster_waits import wait_for_markers
 from support.processes.confluent import consumer, create_topic, deliver, delivery_error, producer, take
 from support.waiting import wait_until
@@ -230,7 +229,7 @@ def test_setting_that_was_set_here_stays_whichever_node_copies_settings(source: 
     name, value = "segment.ms", "3600000"
     create_topic(source.bootstrap, "orders", configs={name: value})
     with (
-        millstream.Cluster(nodes=2, settings=PATIENT) as target,
+        millstream.Cluster(nodes=2) as target,
         connected(source.bootstrap) as there,
         connected(target.bootstrap) as here,
     ):
@@ -256,7 +255,7 @@ def test_setting_that_was_set_here_stays_whichever_node_copies_settings(source: 
 def test_offsets_are_copied_although_one_partition_of_the_copy_has_no_leader(source: millstream.Cluster) -> None:
     partitions = [("orders", index) for index in range(3)]
     create_topic(source.bootstrap, "orders", 3)
-    with millstream.Cluster(nodes=3, settings=PATIENT) as target, connected(source.bootstrap) as there:
+    with millstream.Cluster(nodes=3) as target, connected(source.bootstrap) as there:
         commit_each(there, "readers", {one: CommittedOffset(1) for one in partitions})
         target.create_topic("orders", partitions=3, replication_factor=1)
         deliver(producer(target.bootstrap), "orders", [{"value": b"1", "partition": index} for _, index in partitions])

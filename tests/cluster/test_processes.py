@@ -42,7 +42,7 @@ class Service(BrokerProcess):
 
     def __init__(self, directory: Path, processes: int, **settings: str) -> None:
         named = {key.replace("_", "."): value for key, value in settings.items()}
-        super().__init__(directory, {"broker.session.timeout.ms": "5000", **named}, port=free_run_of_ports(4))
+        super().__init__(directory, named, port=free_run_of_ports(4))
         self.processes = processes
 
     def start(self) -> BrokerProcess:

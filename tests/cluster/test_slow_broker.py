@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from support.faults.wire import Wire
-from support.processes.cluster_process import IMPATIENT, PATIENT, ClusterProcess
+from support.processes.cluster_process import LONG_SESSION, ClusterProcess
 
 from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -15,7 +15,6 @@ from millstream.protocol.messages.topics import CreatableTopic, CreateTopicsRequ
 
 pytestmark = pytest.mark.exhaustive
 
-ELECTION, SESSION = "controller.quorum.election.timeout.ms", "broker.session.timeout.ms"
 # Long enough for the election of another controller, and much shorter than a session.
 STANDSTILL_S = 2.5
 
@@ -33,8 +32,7 @@ def state_of(cluster: ClusterProcess, node_id: int) -> tuple[int, list[tuple[int
 
 def test_leaders_stay_when_a_broker_is_paused_for_less_than_its_session(tmp_path: Path) -> None:
     """This includes the controller. The next controller starts with new sessions for all brokers."""
-    settings = {ELECTION: IMPATIENT[ELECTION], SESSION: PATIENT[SESSION]}
-    with ClusterProcess(tmp_path, settings=settings) as cluster:
+    with ClusterProcess(tmp_path, settings=LONG_SESSION) as cluster:
         with Wire(cluster.nodes[1].bootstrap) as wire:
             topic = CreatableTopic(name="t", num_partitions=6, replication_factor=3)
             created = wire.call(CreateTopicsRequest(topics=[topic], timeout_ms=30_000), 7)

@@ -28,15 +28,14 @@ from simulation.simulated_broker import SimulatedBroker
 from simulation.world import World
 
 WITHIN_S = 5.0
-# One coordinator on one node. A broker that is paused stays in the in-sync sets for the whole test.
+# One coordinator on one node.
 SETTINGS = {
     "transaction.state.log.num.partitions": "1",
     "transaction.state.log.replication.factor": "1",
-    "replica.lag.time.max.ms": "600000",
-    "broker.session.timeout.ms": "600000",
-    "broker.heartbeat.interval.ms": "500",
     "min.insync.replicas": "1",
 }
+# For tests in which a broker that is paused or cut off must keep its session and stay in the in-sync sets.
+NO_TIMEOUTS = {"replica.lag.time.max.ms": "600000", "broker.session.timeout.ms": "600000"}
 
 
 def run(cluster: SimulatedCluster, coroutine: Any, within_s: float = WITHIN_S) -> Any:
@@ -150,7 +149,7 @@ def address_of(cluster: SimulatedCluster, broker: SimulatedBroker) -> Address:
 
 
 def test_partition_with_a_slow_replica_does_not_delay_the_markers_of_others() -> None:
-    cluster, coordinator = start_cluster()
+    cluster, coordinator = start_cluster(NO_TIMEOUTS)
     world = cluster.world
     leader, slow = (broker for broker in cluster.brokers.values() if broker is not coordinator)
     create_topic(cluster, "slow", [leader.node_id, slow.node_id])

@@ -19,11 +19,8 @@ from support.processes.raw_client import RawClient
 
 TIMEOUT_S = 60.0
 POLL_S = 0.02
-# A busy computer may stop a process for seconds. With these settings, other nodes only replace a node whose process has
-# ended, or that stops.
-PATIENT = {"broker.session.timeout.ms": "30000", "controller.quorum.election.timeout.ms": "10000"}
-# Millstream's defaults, for tests that pause or isolate a node, so that others replace it.
-IMPATIENT = {"broker.session.timeout.ms": "2000", "controller.quorum.election.timeout.ms": "1000"}
+# Only for tests of what happens while a paused node still has its session. All others use the default timeouts.
+LONG_SESSION = {"broker.session.timeout.ms": "60000"}
 
 
 class ClusterProcess:
@@ -41,7 +38,6 @@ class ClusterProcess:
         self.settings = {
             "default.replication.factor": str(min(count, 3)),
             "offsets.topic.replication.factor": str(min(count, 3)),
-            **PATIENT,
             **(settings or {}),
         }
         self._paused: set[int] = set()

@@ -12,8 +12,6 @@ import millstream
 SETTINGS = {
     "admin.port": 0,
     "offsets.topic.num.partitions": 3,
-    # The tests expect three active nodes, also after one of them has stalled.
-    "broker.session.timeout.ms": 60_000,
     # Some tests write records with timestamps of 1970.
     "log.retention.check.interval.ms": 24 * 3_600_000,
 }

@@ -29,8 +29,7 @@ ENDLESS = ["-d", "10m", "-w", "0s", "-c", "1", "-p", "1"]
 
 @pytest.fixture(scope="module")
 def three_nodes():
-    """A node that stalls must not be fenced: results name the numbers of brokers and leaders."""
-    with millstream.Cluster(3, settings={"broker.session.timeout.ms": 60_000}) as cluster:
+    with millstream.Cluster(3) as cluster:
         yield cluster
 
 
