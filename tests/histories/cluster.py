@@ -74,6 +74,7 @@ class Node:
         self.log_path = directory / "node.log"
         self.processes = processes
         self.settings: dict[str, str] = {}
+        self.environment: dict[str, str] | None = None
         self.proxy_port, self.client_port, self.direct_port = (free_run_of_ports(PROCESSES_MAX) for _ in range(3))
         [self.controller_port] = free_ports(1)
         self._broker = broker
@@ -91,7 +92,7 @@ class Node:
             command += [f"--processes={self.processes}"] if self.processes > 1 else []
         with self.log_path.open("ab") as log:
             self._process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory
+                command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, cwd=self.directory, env=self.environment
             )
         self._is_wanted = True
 

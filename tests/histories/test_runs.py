@@ -8,7 +8,7 @@ import pytest
 
 from histories.clients import COMMANDS, ClientProgram
 from histories.cluster import Broker, Shape
-from histories.plan import Plan, all_features, features_in, plan_of
+from histories.plan import SHAPES, Plan, all_features, features_in, plan_of
 from histories.runner import Options, run_plan
 
 # Without groups: after a lost response, they wait 45 s for a member that does not exist.
@@ -16,6 +16,7 @@ FEATURES = ("appends", "transactions", "compaction", "retention", "checkpoints",
 PLANS = {
     "one node": Plan(1, Shape(1), (*FEATURES, "backups")),
     "three nodes": Plan(2, Shape(3), (*FEATURES, "moves")),
+    "sick nodes": Plan(3, Shape(3), ("appends", "transactions", "checkpoints", "sick_nodes")),
 }
 
 
@@ -23,6 +24,8 @@ PLANS = {
 @pytest.mark.timeout(900)  # the first run builds the clients
 @pytest.mark.parametrize("plan", PLANS.values(), ids=PLANS)
 def test_history_of_real_clients_has_no_anomaly(plan, tmp_path):
+    if not all(all_features()[name].fits(plan.shape, Broker()) for name in plan.features):
+        pytest.skip("needs Linux and a C compiler")
     clients = [ClientProgram(name, tmp_path / f"{name}.log") for name in COMMANDS]
 
     async def run():
@@ -41,4 +44,5 @@ def test_seeds_combine_every_workload_with_every_fault():
     plans = [plan_of(seed, Broker()) for seed in range(150)]
     pairs = {(one, other) for plan in plans for one in plan.features for other in plan.features}
     workloads = features_in("workloads")
-    assert {(workload, other) for workload in workloads for other in all_features()} <= pairs
+    possible = [name for name, each in all_features().items() if any(each.fits(shape, Broker()) for shape in SHAPES)]
+    assert {(workload, other) for workload in workloads for other in possible} <= pairs

@@ -11,11 +11,22 @@ import contextlib
 import re
 import struct
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
-_CLIENT_ID_OF_NODE = re.compile(rb"(?:broker|raft)-(\d+)")
+_CLIENT_ID_OF_NODE = re.compile(rb"(?:broker|raft|joiner|finder)-(\d+)")
 # Size, API key, version, correlation id, length of the client id.
 _HEAD = struct.Struct(">ihhih")
+
+
+@dataclass(frozen=True)
+class Flow:
+    """One direction of a connection. `port` is that of the node which has accepted it."""
+
+    sender: int
+    receiver: int
+    port: int
+    connection_number: int
 
 
 class LinkProxy:
@@ -26,14 +37,17 @@ class LinkProxy:
         self._thread = threading.Thread(target=self._loop.run_forever, name="link-proxy", daemon=True)
         self._thread.start()
         self._servers: list[asyncio.Server] = []
-        self._open: dict[frozenset[int], asyncio.Event] = {}
+        self._rules: list[Callable[[Flow], bool]] = []
+        self._released = asyncio.Event()
+        self._connection_count = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
     def listen(self, node_id: int, target_port: int) -> int:
         """Returns a port that forwards to `target_port`, a port of `node_id`."""
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await self._connect(node_id, target_port, reader, writer)
+            with contextlib.suppress(asyncio.CancelledError):  # by `close`; asyncio would log it
+                await self._connect(node_id, target_port, reader, writer)
 
         async def start() -> int:
             server = await asyncio.start_server(serve, "127.0.0.1", 0)
@@ -43,15 +57,25 @@ class LinkProxy:
 
         return asyncio.run_coroutine_threadsafe(start(), self._loop).result()
 
-    @contextlib.contextmanager
-    def cut(self, node_id: int, *others: int) -> Iterator[None]:
+    def cut(self, node_id: int, *others: int) -> contextlib.AbstractContextManager[None]:
         """Hold back all data between `node_id` and the others, in both directions, until the block ends."""
-        pairs = [frozenset((node_id, other)) for other in others]
-        self._set(pairs, False)
+        pairs = [{node_id, other} for other in others]
+        return self.holding(lambda flow: {flow.sender, flow.receiver} in pairs)
+
+    @contextlib.contextmanager
+    def holding(self, rule: Callable[[Flow], bool]) -> Iterator[None]:
+        """Hold back the data between two nodes for which `rule` is true, until the block ends."""
+        self._rules = [*self._rules, rule]
         try:
             yield
         finally:
-            self._set(pairs, True)
+            self._rules = [each for each in self._rules if each is not rule]
+            self._loop.call_soon_threadsafe(self._released.set)
+
+    def forget_connections(self) -> None:
+        """As a firewall that has lost its table: the open connections stay silent for ever, and new ones work."""
+        count = self._connection_count
+        self._rules = [*self._rules, lambda flow: flow.connection_number <= count]
 
     def close(self) -> None:
         async def stop() -> None:
@@ -66,22 +90,10 @@ class LinkProxy:
         self._thread.join()
         self._loop.close()
 
-    def _set(self, pairs: list[frozenset[int]], is_open: bool) -> None:
-        async def change() -> None:
-            for pair in pairs:
-                gate = self._gate(pair)
-                if is_open:
-                    gate.set()
-                else:
-                    gate.clear()
-
-        asyncio.run_coroutine_threadsafe(change(), self._loop).result()
-
-    def _gate(self, pair: frozenset[int]) -> asyncio.Event:
-        if pair not in self._open:
-            self._open[pair] = asyncio.Event()
-            self._open[pair].set()
-        return self._open[pair]
+    async def _wait_until_open(self, flow: Flow) -> None:
+        while flow.sender != flow.receiver and any(rule(flow) for rule in self._rules):
+            self._released.clear()
+            await self._released.wait()
 
     async def _connect(
         self, node_id: int, target_port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -94,26 +106,26 @@ class LinkProxy:
             head = await reader.readexactly(_HEAD.size)
             client_id = await reader.readexactly(max(0, _HEAD.unpack(head)[4]))
             source = _CLIENT_ID_OF_NODE.match(client_id)
-            gate = self._gate(frozenset((node_id, int(source[1]) if source else node_id)))
-            await gate.wait()
+            source_id = int(source[1]) if source else node_id
+            self._connection_count += 1
+            requests = Flow(source_id, node_id, target_port, self._connection_count)
+            responses = Flow(node_id, source_id, target_port, self._connection_count)
+            await self._wait_until_open(requests)
             target_reader, target_writer = await asyncio.open_connection("127.0.0.1", target_port)
             target_writer.write(head + client_id)
             async with asyncio.TaskGroup() as both:
-                both.create_task(_pump(reader, target_writer, gate))
-                both.create_task(_pump(target_reader, writer, gate))
+                both.create_task(self._pump(reader, target_writer, requests))
+                both.create_task(self._pump(target_reader, writer, responses))
         except (OSError, asyncio.IncompleteReadError):
             pass
         finally:
             writer.close()
 
-
-async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, gate: asyncio.Event) -> None:
-    try:
-        while data := await reader.read(1 << 16):
-            await gate.wait()
-            writer.write(data)
-            await writer.drain()
-    except OSError:
-        pass
-    finally:
-        writer.close()
+    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, flow: Flow) -> None:
+        with contextlib.closing(writer):
+            with contextlib.suppress(OSError):
+                while data := await reader.read(1 << 16):
+                    await self._wait_until_open(flow)
+                    writer.write(data)
+                    await writer.drain()
+            await self._wait_until_open(flow)  # the end of the stream is held back, too
