@@ -18,6 +18,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
+from greenlet import greenlet
+
 if TYPE_CHECKING:
     from simulation.process import Process, SimulatedMachine
 
@@ -73,8 +75,6 @@ class Threads:
 
     def run(self, work: Callable[[], None]) -> None:
         if self._blocked or self._process.machine.disk_delays.operations:
-            from greenlet import greenlet
-
             self._switch_to(greenlet(work))
         else:
             self._with_simulated_locks(work)
