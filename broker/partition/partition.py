@@ -318,9 +318,10 @@ class Partition:
 
     def fail(self, reason: str) -> None:
         """Acknowledge nothing more, because the journal has failed or hangs. Reads continue."""
-        self._failure = reason
+        former, self._failure = self._failure, reason
         self._deletions.fail(ErrorCode.KAFKA_STORAGE_ERROR, reason)
-        if self.leading is not None:
+        # After the first call, no producer waits. A coordinator may, to load as soon as the disk answers.
+        if self.leading is not None and reason != former:
             self.leading.fail_waiters(ErrorCode.KAFKA_STORAGE_ERROR)
 
     def require_journal(self) -> None:

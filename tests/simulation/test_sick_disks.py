@@ -13,6 +13,12 @@ from millstream.broker.health.findings import Kind
 from millstream.broker.metadata_log.quorum import UNACKNOWLEDGED_APPENDS_MAX
 from millstream.broker.platform.data_directory import PROBE_FILE
 from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.committed_offsets import (
+    OffsetCommitRequest,
+    OffsetCommitRequestPartition,
+    OffsetCommitRequestTopic,
+)
+from millstream.protocol.messages.find_coordinator import FindCoordinatorRequest
 from millstream.protocol.messages.metadata import MetadataRequest
 from millstream.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from simulation.blocking import SYNCS, WRITES
@@ -29,9 +35,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.mostly_exhaustive]
 class Scene:
     """Three nodes that each lead one partition. `follower` is not the controller."""
 
-    def __init__(self):
+    def __init__(self, settings=None):
         self.world = World(seed=1)
-        self.cluster = SimulatedCluster(self.world, settings={"leader.imbalance.check.interval.seconds": "1"})
+        settings = {"leader.imbalance.check.interval.seconds": "1", **(settings or {})}
+        self.cluster = SimulatedCluster(self.world, settings=settings)
         self.brokers = list(self.cluster.brokers.values())
         self.cluster.start()
         self.world.run_until(self.cluster.is_ready, within_s=10)
@@ -98,8 +105,8 @@ class Scene:
 
 
 @pytest.fixture
-def scene():
-    scene = Scene()
+def scene(request):
+    scene = Scene(getattr(request, "param", None))
     yield scene
     assert not scene.world.faults
     scene.world.close()
@@ -228,6 +235,28 @@ def test_only_replica_stays_the_leader_and_stores_no_retries_while_its_disk_hang
     assert len(sick.records("single", index)) == 2
     sick.machine.disk_delays.release()
     scene.assert_writable("single")
+
+
+@pytest.mark.parametrize("scene", [{"offsets.topic.replication.factor": "1"}], indirect=True)
+def test_only_coordinator_serves_as_soon_as_its_disk_answers_again(scene):
+    for _ in range(2):  # the first request creates the topic
+        found = scene.call(scene.follower, FindCoordinatorRequest(key="group"), 3)
+        scene.world.run_for(0.5)
+    sick = scene.cluster.brokers[found.node_id]
+    offsets = OffsetCommitRequestTopic(name=TOPIC, partitions=[OffsetCommitRequestPartition(committed_offset=1)])
+
+    def commit():
+        return scene.call(sick, OffsetCommitRequest(group_id="group", topics=[offsets]), 8).topics[0].partitions[0]
+
+    assert not commit().error_code
+    sick.machine.disk_delays.hang(SYNCS)
+    assert commit().error_code == ErrorCode.NOT_COORDINATOR
+    scene.world.run_for(9)
+
+    sick.machine.disk_delays.release()
+    scene.world.run_for(1)
+
+    assert not commit().error_code
 
 
 def test_slow_node_returns_when_another_one_fails(scene):
