@@ -116,11 +116,13 @@ def decide_registration(
         if existing.incarnation_id == registration.incarnation_id:
             return [], existing.broker_epoch
         moved = dict(existing.endpoints) != dict(registration.endpoints)
-        if moved and existing.is_active and has_valid_session:
+        former_directory = lost_directory(existing, registration.directory_id)
+        # A broker in controlled shutdown may only be demoted. It has stopped if the new process has its directory.
+        may_run = existing.is_active or (not existing.fenced and bool(former_directory))
+        if moved and may_run and has_valid_session:
             raise KafkaError(
                 ErrorCode.DUPLICATE_BROKER_REGISTRATION, f"another broker with node.id={node_id} is running"
             )
-        former_directory = lost_directory(existing, registration.directory_id)
         is_old_copy = has_old_copy(existing, registration)
 
         def is_incomplete(topic_id: bytes, partition: int) -> bool:

@@ -14,7 +14,14 @@ from millstream.broker.controller.broker_registry import (
     decide_unregistration,
 )
 from millstream.broker.controller.broker_sessions import BrokerSessions
-from millstream.broker.metadata import METADATA_VERSION, NO_LEADER, FeatureLevelRecord, MetadataImage, MetadataRecord
+from millstream.broker.metadata import (
+    METADATA_VERSION,
+    NO_LEADER,
+    BrokerChangeRecord,
+    FeatureLevelRecord,
+    MetadataImage,
+    MetadataRecord,
+)
 from millstream.protocol.errors import ErrorCode, KafkaError
 
 
@@ -65,6 +72,21 @@ def test_registration_is_refused_when_another_process_with_this_id_is_alive() ->
     assert refused.value.code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
     assert register(image, 2, is_alive=False)[0]
     assert register(cluster_of(2, fenced={2}), 2, is_alive=True)[0]
+
+
+def test_live_broker_that_is_demoted_or_stopping_is_replaced_only_with_its_own_directory():
+    def start(image, host, directory):
+        registration = Registration(2, host.encode() * 16, {"PLAINTEXT": (host, 9092)}, directory_id=directory * 16)
+        return decide_registration(image, registration, has_valid_session=True)
+
+    records, epoch = start(cluster_of(1), "a", b"1")
+    image = after(cluster_of(1), records)
+    image = after(image, [BrokerChangeRecord(2, epoch, fenced=False, in_controlled_shutdown=True)])
+
+    with pytest.raises(KafkaError) as refused:
+        start(image, "b", b"2")
+    assert refused.value.code is ErrorCode.DUPLICATE_BROKER_REGISTRATION
+    assert start(image, "b", b"1")[1] > epoch
 
 
 def test_broker_registers_at_once_when_it_restarts_at_the_same_address() -> None:
