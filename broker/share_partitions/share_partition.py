@@ -171,7 +171,7 @@ class SharePartition:
     def cache_start(self, stored: ReadShareGroupStateResponsePartitionResult) -> Steps[None]:
         """Keep `load` from waiting for the disk when it chooses the start of a new group."""
         if not stored.error_code and stored.start_offset == NO_START_OFFSET:
-            yield from self._log.cache_first_offset(self._config(), self._clock.now_ms())
+            yield from self._log.cache_first_offset(self._config(), self._clock.earliest_ms())
 
     def load(
         self, stored: ReadShareGroupStateResponsePartitionResult, first_remote: TimestampOffset | None = None
