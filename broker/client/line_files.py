@@ -36,6 +36,8 @@ JSON_LINES_MIN = 4
 ONE_LINE_EACH = (
     "each record needs a line of its own, as `jq -c` writes it; for the records of a list, use `jq -c '.[]'`"
 )
+# Logs begin their lines with a time or a process id in brackets, which is a list of JSON, too.
+_LOG_LINE = re.compile(rb"\[[ 0-9.]+\].")
 # Patterns for the first bytes of formats that are refused, because their lines would be meaningless records.
 _NO_TEXT = {
     rb"\x1f\x8b\x08": "compressed with gzip: unpack it first, as with zcat",
@@ -86,7 +88,7 @@ class InvalidLine(ClientError):
 
 
 def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], *, keeps_blank: bool) -> Iterator[Chunk]:
-    is_json: bool | None = None  # the first line that is not blank decides
+    is_json: bool | None = None  # the first line that is neither blank nor a comment decides
     blanks: list[bytes] = []
     for lines, size in chunks:
         found: list[bytes | None] = []
@@ -96,8 +98,8 @@ def _records_of_file(chunks: Iterator[tuple[list[bytes], int]], *, keeps_blank: 
                 blanks.append(line)
                 continue
             may_continue = is_json is None or (is_json and text in (b"[", b"{"))
-            if is_json is None:
-                is_json = _json_lines([line]) == 1
+            if is_json is None and not text.startswith(b"//"):
+                is_json = _json_lines([line]) == 1 and not _LOG_LINE.match(text)
             if blanks:
                 found += [None] * len(blanks) if is_json else blanks
                 blanks = []

@@ -51,6 +51,8 @@ def principal_mistake(principal: str, effect: AclEffect) -> str | None:
         return None
     if not kind or not name or (kind.strip().lower() in ("user", "users") and kind != "User"):
         return f"{principal} is not a principal; did you mean User:{name or 'NAME'}?"
+    if effect is AclEffect.DENY and kind != "User":
+        return f"{principal} matches no client, because each one is a User: name each user, such as User:alice"
     # A comma alone proves nothing: the names of certificates have commas.
     if re.search(r"[,;\s]User:", name):
         return f"{principal} would be the name of one user: give each principal by itself"
@@ -65,9 +67,9 @@ def host_mistake(host: str) -> str | None:
     if host == _ALL or "/" in host:
         return host_problem(host)
     try:
-        ip_address(host)
+        address = ip_address(host)
     except ValueError:
         return (
             f"the host '{host}' matches no client: give an address such as 10.0.0.7, or a network such as 10.0.0.0/24"
         )
-    return None
+    return f"the host '{host}' matches no client: * means all hosts" if address.is_unspecified else None

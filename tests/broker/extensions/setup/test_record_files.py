@@ -60,11 +60,17 @@ def test_lines_that_only_resemble_indented_json_are_records(saved, text):
     assert values(saved(text)) == text.encode().splitlines()
 
 
+@pytest.mark.parametrize("text", ["[    0.25] a\n\n[    0.50] b", "// a\n\nb"])
+def test_text_that_only_begins_like_json_keeps_its_blank_lines(saved, text):
+    assert values(saved(text)) == text.encode().splitlines()
+
+
 REFUSED = {
     "list": (json.dumps(ORDERS, indent=2), "line 1: each record needs a line"),
     "long list": (json.dumps(ORDERS * 20_000, indent=0), "line 1: each record needs a line"),
     "wrapped": ('[{"id": 1},\n {"id": 2}]', "line 1: each record needs a line"),
     "comment": ('\n{\n  // the first\n  "id": 1\n}\n', "line 2: each record needs a line"),
+    "heading": ("// orders\n" + json.dumps(ORDERS, indent=2), "line 2: each record needs a line"),
     "later": (LINES + json.dumps(ORDERS[0], indent=2), "line 3: each record needs a line"),
     "gzip": (gzip.compress(b"a"), "gzip"),
     "bzip2": (bz2.compress(b"a"), "bzip2"),
