@@ -11,8 +11,9 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from millstream.broker.metadata_log import is_metadata_log_file
 from millstream.broker.platform.clock import Agreement, ExpiryClock
-from millstream.wal import Filesystem
+from millstream.wal import Filesystem, is_journal_file
 
 READ_CLOCKS_S = 2.0
 # An answer that took longer says too little about the other clock.
@@ -77,10 +78,11 @@ class ClockComparison:
 def last_write_ms(filesystem: Filesystem, data_directory: str) -> int:
     """When the journal or the metadata log was last written, by the clock of that time. 0 if that is unknown."""
     times = [0]
-    for directory in (f"{data_directory}/journal", f"{data_directory}/metadata"):
+    for folder, is_own in (("journal", is_journal_file), ("metadata", is_metadata_log_file)):
+        directory = f"{data_directory}/{folder}"
         # A new node has neither. The checks of the start report a directory that cannot be read.
         with suppress(OSError):
-            for name in filesystem.list(directory):
+            for name in filter(is_own, filesystem.list(directory)):
                 with suppress(OSError):
                     times.append(filesystem.modified_ms(f"{directory}/{name}"))
     return max(times)
