@@ -290,9 +290,7 @@ class Housekeeping:
     async def _compact(self) -> None:
         """Compact all logs that are due, the dirtiest first."""
         async with self._compaction_lock:
-            # Without flush=commit, the restore of a backup needs the recent history of transactions.
-            is_durable = self._config().flush == "commit"
-            self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE) if is_durable else (CONSUMER_OFFSETS,))
+            self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE))
             # Only synced segments can be compacted.
             await self._sync_now(
                 self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)

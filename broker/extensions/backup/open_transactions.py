@@ -47,11 +47,14 @@ class EndedTransactions:
     fenced: list[str] = field(default_factory=list)
 
 
-def end_transactions(logs: RestoredLogs, *, has_one_moment: bool) -> EndedTransactions:
+def end_transactions(logs: RestoredLogs, *, has_one_moment: bool, outdated: Container[str]) -> EndedTransactions:
     """End the open transactions in the restored logs, by the table in the module's docstring.
 
     `has_one_moment` is true if all logs were cut back to the same moment of the backup. The partitions then have all
-    records and markers that the coordinators know of."""
+    records and markers that the coordinators know of.
+
+    Only the `outdated` partitions may lack the marker of a decision that compaction has removed. A decision is replaced
+    when all in-sync replicas have its markers, and nothing is compacted during the final copy of a backup."""
     epochs: dict[int, int] = {}
     open_ones: dict[PartitionLog, dict[int, ActiveProducer]] = defaultdict(dict)
     for log in logs.leading.values():
@@ -70,7 +73,7 @@ def end_transactions(logs: RestoredLogs, *, has_one_moment: bool) -> EndedTransa
             marker_ms = markers_ms.get(producer_id)
             if has_one_moment and history.is_open(log, producer, marker_ms):
                 continue
-            decision = history.decision(log, marker_ms, has_one_moment=has_one_moment)
+            decision = history.decision(log, marker_ms, has_one_moment=has_one_moment, is_outdated=str(log) in outdated)
             if decision is None:
                 unknown.add(producer_id)
             is_committed = decision is not None and decision.state is TransactionState.PREPARE_COMMIT
@@ -109,10 +112,13 @@ class _History:
             and (marker_ms is None or marker_ms <= latest.start_ms)
         )
 
-    def decision(self, log: PartitionLog, marker_ms: int | None, *, has_one_moment: bool) -> Transaction | None:
+    def decision(
+        self, log: PartitionLog, marker_ms: int | None, *, has_one_moment: bool, is_outdated: bool
+    ) -> Transaction | None:
         """The coordinator's decision to commit or abort the transaction that is open in `log`. None if not certain.
 
         `marker_ms` is the time of the producer's last marker in `log`, if it has one."""
+        complete_from_ms = self.complete_from_ms if is_outdated else -1
         if has_one_moment:
             # The partition and the coordinator are from the same moment, so only the coordinator's latest decision can
             # still lack its marker.
@@ -120,9 +126,9 @@ class _History:
         elif marker_ms is None:
             # The producer has no marker here, so this seems to be its first transaction in the partition. That is only
             # certain if neither the partition nor the coordinator's log has lost records to clean-up.
-            known = self.decisions if self.complete_from_ms < 0 and log.log_start_offset == 0 else []
+            known = self.decisions if complete_from_ms < 0 and log.log_start_offset == 0 else []
         else:
-            known = self.decisions if self.complete_from_ms <= marker_ms else []
+            known = self.decisions if complete_from_ms <= marker_ms else []
         later = (each for each in known if marker_ms is None or each.updated_ms > marker_ms)
         return next((each for each in later if (log.topic, log.partition) in each.partitions), None)
 

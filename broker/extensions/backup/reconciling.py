@@ -13,7 +13,7 @@ These steps need all nodes of the cluster: all processes of one `serve --process
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from dataclasses import dataclass, field
 
 from millstream.broker.extensions.backup.group_positions import rewind_consumer_groups, rewind_share_groups
@@ -63,10 +63,13 @@ def is_whole_cluster(image: MetadataImage, node_ids: set[int]) -> bool:
     return {*image.brokers, *image.members, *replicas} <= node_ids
 
 
-def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImage, moment: Moment | None) -> Reconciled:
+def reconcile(
+    directories: Mapping[int, str], metadata: str, image: MetadataImage, moment: Moment | None, outdated: Container[str]
+) -> Reconciled:
     """Make the restored logs of all nodes consistent with each other, by the steps in the module's docstring.
 
     `directories` are by node id. The first is that of the controller, which has `image` in its log `metadata`.
+    `outdated` names the partitions that may lack records from before the final copy of the backup.
 
     Raises StorageError."""
     logs = RestoredLogs(directories, image, time.time_ns() // 1_000_000)
@@ -76,7 +79,7 @@ def reconcile(directories: Mapping[int, str], metadata: str, image: MetadataImag
     try:
         cut = [] if moment is None else _go_back(logs, moment)
         logs.cut_followers()
-        transactions = end_transactions(logs, has_one_moment=moment is not None)
+        transactions = end_transactions(logs, has_one_moment=moment is not None, outdated=outdated)
         groups = sorted({*rewind_consumer_groups(logs), *rewind_share_groups(logs)})
     except (KafkaError, ProtocolError) as error:
         logs.abandon()

@@ -199,9 +199,8 @@ def restore_backup(
         has_journals = not any(BOOT_ID in manifest.files for manifest in parts.values())
         if has_peers or not has_journals:
             moment_ms = checked.manifest.moment_ms if has_journals and len(parts) > 1 else None
-            checked.reconciled = _reconcile(
-                data, parts, None if moment_ms is None else Moment(moment_ms, checked.segment_ends)
-            )
+            moment = None if moment_ms is None else Moment(moment_ms, checked.segment_ends)
+            checked.reconciled = _reconcile(data, parts, moment, _outdated(checked))
         filesystem.rename(metadata, f"{data}/{METADATA}")
         filesystem.sync_directory(data)
     finally:
@@ -233,7 +232,14 @@ def _copy(backup: str, data: str, manifest: Manifest, metadata: str, on_copied: 
     sync_files(data, renamed.values())
 
 
-def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) -> Reconciled:
+def _outdated(checked: Checked) -> set[str]:
+    """The partitions that may lack records from before the final copy."""
+    if checked.manifest.moment_ms is None:  # earlier releases copied one process after the other
+        return {name for _, name in checked.segment_ends}
+    return {*checked.completeness.behind, *checked.completeness.lost}
+
+
+def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None, outdated: set[str]) -> Reconciled:
     """Make the restored logs consistent with each other, if the backup has all nodes of the cluster.
 
     Otherwise nothing is changed, because the replicas on the other nodes would then differ."""
@@ -242,7 +248,7 @@ def _reconcile(data: str, parts: Mapping[str, Manifest], moment: Moment | None) 
     directories = {manifest.node_id: f"{data}{part}" for part, manifest in parts.items()}
     if not is_whole_cluster(image, set(directories)) or not is_voter(OsFilesystem(), metadata, parts[""].node_id):
         return Reconciled()
-    return reconcile(directories, metadata, image, moment)
+    return reconcile(directories, metadata, image, moment, outdated)
 
 
 # --- a restored node as a cluster of its own -------------------------------------------------------------------------

@@ -15,6 +15,10 @@ from support.processes.share_consumers import ShareConsumers, configure_group
 from support.waiting import wait_until
 
 from millstream.broker.extensions.backup import create_backup
+from millstream.broker.extensions.backup.restored_logs import RestoredLogs
+from millstream.broker.log.log_cleaner import OUTGROWN_BYTES_MIN
+from millstream.broker.metadata_log import read_metadata
+from millstream.wal import OsFilesystem
 
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 PARTITIONS = 2
@@ -218,3 +222,50 @@ def test_node_that_becomes_a_new_cluster_ends_transactions_of_other_coordinators
         deliver(producer(alone.bootstrap, enable_idempotence=True), "orders", [{"value": b"after", "partition": index}])
         records = read_partition(alone.bootstrap, "orders", index, isolation_level="read_committed")
         assert [each.value() for each in records] == [b"before"] * len(NAMES) + [b"after"]
+
+
+def test_commit_without_its_markers_is_completed_although_the_coordinator_was_compacted(
+    start_broker, tmp_path, message
+):
+    node = start_broker({"flush": "os", "transaction.state.log.num.partitions": "1", "log.cleaner.backoff.ms": "50"})
+    create_topic(node.bootstrap, "orders", PARTITIONS)
+    create_topic(node.bootstrap, "other")
+    long_name = "x" * 30_000
+    rare, busy = (producer(node.bootstrap, transactional_id=name) for name in ("rare", long_name))
+
+    def commit(client, topic, value, partitions):
+        client.begin_transaction()
+        deliver(client, topic, [{"value": value, "partition": index} for index in range(partitions)])
+        client.commit_transaction(DEADLINE_S)
+
+    def values():
+        read = (
+            read_partition(node.bootstrap, "orders", n, isolation_level="read_committed") for n in range(PARTITIONS)
+        )
+        return [[each.value() for each in records] for records in read]
+
+    for client in (rare, busy):
+        client.init_transactions(DEADLINE_S)
+    commit(rare, "orders", b"before", 1)
+    for _ in range(OUTGROWN_BYTES_MIN // (3 * len(long_name)) + 1):  # a transaction has three records
+        commit(busy, "other", b"", 1)
+    wait_until(lambda: "compacted __transaction_state-0" in node.log_text())
+    commit(rare, "orders", b"during", PARTITIONS)
+    expected = [[b"before", b"during"], [b"during"]]
+    wait_until(lambda: values() == expected)
+    node.kill()
+    # Remove the last markers, as if the partitions were copied a moment before the coordinator.
+    data = str(node.data_directory)
+    logs = RestoredLogs({1: data}, read_metadata(OsFilesystem(), f"{data}/metadata"), 0)
+    for log in logs.of_topic("orders"):
+        log.truncate_to(log.log_end_offset - 1)
+    logs.save()
+    message("backup", tmp_path / "backup", "--data", data)
+    shutil.rmtree(data)
+
+    message("restore", tmp_path / "backup", "--data", data, "--as-new-cluster")
+
+    node.start()
+    assert values() == expected
+    as_earlier_release(tmp_path / "backup")
+    assert "Open transactions were aborted" in message("restore", tmp_path / "backup", "--data", tmp_path / "uncertain")
