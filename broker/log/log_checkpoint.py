@@ -133,19 +133,21 @@ def check_in_place(log: PartitionLog) -> None:
 
 
 def _misplaced_file(log: PartitionLog) -> str:
-    """Says which file was removed or replaced. Empty if none was."""
-    sizes_min = {f"{log.directory}/{METADATA_FILE}": 0}
-    has_unsynced = log.recovery_point < log.written_end_offset
+    """Says which file was removed or replaced. Empty if none was.
+
+    Synced bytes that a file has lost are reported as a damage instead, which a repair replaces."""
+    files = [(f"{log.directory}/{METADATA_FILE}", 0, 0)]
     try:
         for segment in log.segments[log.segments.index_of(log.recovery_point) :]:
-            # Synced bytes that a file has lost are a damage, which a repair replaces.
-            sizes_min[segment.log_path] = segment.size_bytes if has_unsynced and not segment.damage else 0
+            files.append((segment.log_path, 0 if segment.damage else segment.size_bytes, segment.base_offset))
     except StorageError as error:
         return str(error)
-    for path, size_bytes in sizes_min.items():
+    for path, size_bytes, base_offset in files:
         try:
             if log.disk.filesystem.size(path) < size_bytes:
-                return f"{path} was truncated or replaced while it was in use"
+                if log.recovery_point < log.written_end_offset:
+                    return f"{path} was truncated or replaced while it was in use"
+                log.suspect(base_offset)
         except (FileNotFoundError, NotADirectoryError):
             return f"{path} was removed while it was in use"
         except OSError:

@@ -6,6 +6,7 @@ import pytest
 from support.exhaustive import mostly_exhaustive
 
 from millstream.broker.health.findings import Kind
+from millstream.broker.log import Disk
 from simulation.clients import admin_create_topic
 from simulation.test_cluster_scenarios import TOPIC
 from simulation.test_repair import start, stored, wait_for_bytes
@@ -53,4 +54,16 @@ def test_removed_metadata_log_is_a_finding_and_acknowledges_no_entry():
 
     run(cluster, admin_create_topic(address_of(cluster, other), "next", 1, 1))
     cluster.world.poll_until(lambda: "data/metadata" in broker.failure, within_s=30, what="the node stops")
+    cluster.world.close()
+
+
+@pytest.mark.parametrize("place", mostly_exhaustive([0, 1]))
+def test_segment_that_a_log_rotation_has_emptied_is_repaired_before_anyone_reads_it(place):
+    cluster, *brokers = start({"log.flush.offset.checkpoint.interval.ms": "1000"}, batches=2)
+    cluster.world.run_for(3)
+    expected = stored(brokers[0])
+
+    Disk(brokers[place].machine.disk, 1).truncate(f"data/{TOPIC}-0/{0:020}.log", 0)
+
+    wait_for_bytes(cluster, brokers, expected)
     cluster.world.close()
