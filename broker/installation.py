@@ -55,7 +55,8 @@ class Installation:
         Installers skip a version that they have, and keep the wheels that they have built from git in a cache."""
         is_built = self.source == "millstream" or self.source.endswith(".whl")
         if self._is_of_uvx:
-            return "start it with `uvx --from git+URL millstream`" if is_built else "run `uv cache clean millstream`"
+            # With the name of a package, uv keeps what it has built from git.
+            return "start it with `uvx --from git+URL millstream`" if is_built else "run `uv cache clean`"
         source = ["--editable"] * self.is_editable + ["git+URL" if is_built else self.source]
         command = shlex.join([*self._install_command(), "--force-reinstall", "--no-deps", "--no-cache-dir", *source])
         return f"run `{command}`" + (" with the URL of Millstream's repository" if is_built else "")

@@ -60,3 +60,9 @@ def test_advice_for_compiling_uses_no_wheel_that_was_built_before(fields, end):
     advice = Installation(prefix=Path("env"), python="python", **fields).how_to_compile()
 
     assert advice == f"run `python -m pip install --force-reinstall --no-deps --no-cache-dir {end}"
+
+
+def test_advice_for_compiling_with_uvx_cleans_the_whole_cache():
+    installation = Installation(prefix=Path("uv/archive-v0/abc"), python="python", source="git+https://host/m")
+
+    assert installation.how_to_compile() == "run `uv cache clean`"
