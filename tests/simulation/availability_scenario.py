@@ -50,7 +50,9 @@ class AvailabilityScenario(Scenario):
         self._sicknesses = sicknesses
 
     def _settings(self) -> dict[str, str]:
-        return {"leader.imbalance.check.interval.seconds": self.rng.choice(("2", "300"))}
+        """The probed topics have their own minimum. A topic that needs all of its replicas would keep a slow one in
+        every in-sync set (decision 5), and writes would take longer than probes wait."""
+        return {"min.insync.replicas": "1", "leader.imbalance.check.interval.seconds": self.rng.choice(("2", "300"))}
 
     def _disturb(self) -> None:
         self.availability.start()
