@@ -66,6 +66,19 @@ def removed_findings(node_id: int, partitions: Sequence[Partition]) -> Iterator[
         )
 
 
+def missing_segment_findings(node_id: int, base_offsets: Mapping[Partition, int]) -> Iterator[Finding]:
+    """The finding about replicas that still accept records, although an older segment was removed."""
+    if base_offsets:
+        yield _finding(
+            Kind.FILES_REMOVED,
+            Severity.CRITICAL,
+            f"Older segments of node {node_id} were removed",
+            "Put them back, or these replicas are offline after the next start. Keep clean-up jobs away from them.",
+            node_id,
+            {each: f"from offset {offset}" for each, offset in base_offsets.items()},
+        )
+
+
 def _finding(
     kind: Kind, severity: Severity, problem: str, advice: str, node_id: int, details: Mapping[Partition, str]
 ) -> Finding:

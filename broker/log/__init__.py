@@ -47,6 +47,7 @@ from millstream.broker.log.producer_entry import ActiveProducer
 from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
+from millstream.broker.log.rescue import rescue_segments
 from millstream.broker.log.retention import apply_retention, dated_segment
 from millstream.broker.log.segment import Damage, Segment, offsets_text, verified_batches
 from millstream.broker.log.segment_check import STEP_BYTES, check_segment, is_damaged_at
@@ -132,6 +133,7 @@ __all__ = [
     "read_checkpoint",
     "remove_paths",
     "replay_batches",
+    "rescue_segments",
     "swapping_all",
     "until_cached",
     "validate",

@@ -4,7 +4,8 @@ Writes and syncs of an open file succeed even if it has no name any more, but th
 
 | missing | effect |
 |---|---|
-| files of a partition | it refuses records. The node stops if another replica is in sync |
+| files of a partition | it refuses records. The node stops if another replica is in sync, or else saves a copy |
+| an older segment | a finding |
 | the journal's current file | as after a failed sync |
 | `meta.properties` or the metadata log | a finding, because the next start would fail |
 
@@ -16,8 +17,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from millstream.broker.health.findings import Finding, Kind, Severity
-from millstream.broker.health.replicas import removed_findings
-from millstream.broker.log import check_in_place
+from millstream.broker.health.replicas import missing_segment_findings, removed_findings
+from millstream.broker.log import Segment, check_in_place, rescue_segments
 from millstream.broker.metadata import MetadataPublisher
 from millstream.broker.node.storage import Storage
 from millstream.broker.partition import Partition, PartitionTable
@@ -26,6 +27,8 @@ from millstream.wal import StorageError
 FILE_CHECK_S = 1.0
 # A node with more partitions needs several checks for all of them.
 PARTITIONS_PER_CHECK = 32
+# How many older segments of a partition one check covers.
+SEGMENTS_PER_CHECK = 4
 _NEEDED_TO_START = ("meta.properties", "metadata", "metadata/snapshot")
 
 
@@ -48,18 +51,45 @@ class FileWatch:
         self._stop_node = stop_node
         self._watches_journal = storage.flush != "os"
         self._unchecked: list[Partition] = []
+        self._rounds = 0
+        self._rescued: set[Partition] = set()
+        self._missing_segments: dict[Partition, Segment] = {}
         self._seen = {"meta.properties", "metadata"}  # the snapshot is optional
         self._missing: set[str] = set()
 
     async def check(self) -> None:
         self._check_metadata()
         self._check_journal()
-        self._unchecked = self._unchecked or list(self._partitions)
+        if not self._unchecked:
+            self._unchecked = list(self._partitions)
+            self._rounds += 1
+            self._rescued = {each for each in self._rescued if not each.log.is_closed}
+            self._missing_segments = self._still_missing()
         for _ in range(min(PARTITIONS_PER_CHECK, len(self._unchecked))):
             partition = self._unchecked.pop()
             check_in_place(partition.log)
-            if partition.log.has_lost_files and not partition.log.is_closed and self._has_successor(partition):
+            if partition.log.is_closed:
+                continue
+            if not partition.log.has_lost_files:
+                self._check_older_segments(partition)
+            elif self._has_successor(partition):
                 self._stop_node(partition.log.failure)
+            elif partition not in self._rescued:
+                self._rescued.add(partition)
+                await rescue_segments(
+                    partition.log, self._storage.logs.disk.filesystem, self._partitions.clock.now_ms()
+                )
+
+    def _check_older_segments(self, partition: Partition) -> None:
+        segments = partition.log.segments
+        count = len(segments) - 1
+        for number in range(min(count, SEGMENTS_PER_CHECK)):
+            segment = segments[(self._rounds * SEGMENTS_PER_CHECK + number) % count]
+            if _is_missing(partition, segment):
+                self._missing_segments.setdefault(partition, segment)
+
+    def _still_missing(self) -> dict[Partition, Segment]:
+        return {each: segment for each, segment in self._missing_segments.items() if _is_missing(each, segment)}
 
     def _has_successor(self, partition: Partition) -> bool:
         topic = self._publisher.image.topics_by_id.get(partition.log.topic_id)
@@ -83,6 +113,9 @@ class FileWatch:
     def findings(self) -> Iterator[Finding]:
         node_id = self._partitions.node_id
         yield from removed_findings(node_id, [each for each in self._partitions if each.log.has_lost_files])
+        yield from missing_segment_findings(
+            node_id, {each: segment.base_offset for each, segment in self._still_missing().items()}
+        )
         if self._missing:
             yield Finding(
                 Kind.FILES_REMOVED,
@@ -91,3 +124,8 @@ class FileWatch:
                 "Put it back, and keep clean-up jobs away from the data directory.",
                 node_id,
             )
+
+
+def _is_missing(partition: Partition, segment: Segment) -> bool:
+    log = partition.log
+    return not log.failure and log.segments.has(segment) and not log.disk.filesystem.exists(segment.log_path)

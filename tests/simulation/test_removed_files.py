@@ -9,9 +9,9 @@ from millstream.broker.health.findings import Kind
 from millstream.broker.log import Disk
 from simulation.clients import admin_create_topic
 from simulation.test_cluster_scenarios import TOPIC
-from simulation.test_repair import start, stored, wait_for_bytes
+from simulation.test_repair import CHECKPOINTS, settle, start, stored, wait_for_bytes
 from simulation.test_stalled_followers import findings_of
-from simulation.test_start_inside_batch import produce
+from simulation.test_start_inside_batch import log_of, produce
 from simulation.test_transaction_scenarios import address_of, run
 
 
@@ -66,4 +66,40 @@ def test_segment_that_a_log_rotation_has_emptied_is_repaired_before_anyone_reads
     Disk(brokers[place].machine.disk, 1).truncate(f"data/{TOPIC}-0/{0:020}.log", 0)
 
     wait_for_bytes(cluster, brokers, expected)
+    cluster.world.close()
+
+
+@pytest.mark.parametrize(("settings", "batches"), mostly_exhaustive([(CHECKPOINTS, 5), ({}, 1), ({"flush": "os"}, 1)]))
+def test_records_acknowledged_after_the_removal_are_saved_and_can_be_served(settings, batches):
+    cluster, leader, *_ = start(settings, replicas=1, batches=batches)
+    cluster.world.run_for(3)
+    disk = leader.machine.disk
+    disk.remove_directory(f"data/{TOPIC}-0")
+    produce(cluster, leader, 1)
+
+    cluster.world.run_for(3)
+
+    leader.power_loss()
+    disk = leader.machine.disk
+    [saved] = [name for name in disk.list("data") if name.endswith("-stray")]
+    disk.rename(f"data/{saved}", f"data/{TOPIC}-0")
+    leader.start()
+    settle(cluster)
+    assert [record.offset for record in leader.records(TOPIC, 0)] == list(range(10 * batches - 10, 10 * batches + 10))
+    cluster.world.close()
+
+
+def test_older_segment_is_a_finding_while_it_is_missing():
+    cluster, leader, *_ = start(CHECKPOINTS, replicas=1, batches=9)
+    cluster.world.run_for(3)
+    path = log_of(leader).segments[1].log_path
+
+    leader.machine.disk.rename(path, f"{path}.away")
+    cluster.world.run_for(2)
+
+    [finding] = findings_of(cluster, leader, Kind.FILES_REMOVED)
+    assert f"{TOPIC}-0 (from offset 40)" in finding.text
+    produce(cluster, leader, 1)
+    leader.machine.disk.rename(f"{path}.away", path)
+    assert not findings_of(cluster, leader, Kind.FILES_REMOVED)
     cluster.world.close()
