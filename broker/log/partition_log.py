@@ -49,12 +49,11 @@ from millstream.broker.log.producer_state import ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset
 from millstream.broker.log.recovery_point import OffsetFiles, RecoveryPoint
 from millstream.broker.log.segment import Segment
-from millstream.broker.log.segment_check import has_damaged_header
 from millstream.broker.log.stored_slices import NEVER_STORED
 from millstream.broker.log.synced_entries import SYNCED_EPOCHS_MAX, SegmentSync
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.records import peek_batch_header
-from millstream.wal import CorruptionError, StorageError, SyncFailed
+from millstream.wal import StorageError, SyncFailed
 
 T = TypeVar("T")
 
@@ -423,11 +422,13 @@ class PartitionLog:
         max_offset: int,
         at_least_one_batch: bool = True,
         stored_bytes_min: int = NEVER_STORED,
+        is_catching_up: bool = False,
     ) -> ReadResult:
         """Returns whole batches, starting with the one that contains `offset`.
 
         All of them end at or before `max_offset` (exclusive) and are written to the segment. A result of at least
-        `stored_bytes_min` may be a stored slice, which the network layer sends directly from the file.
+        `stored_bytes_min` may be a stored slice, which the network layer sends directly from the file. Batch headers
+        are checked below the recovery point, and for a replica that `is_catching_up`.
 
         Raises KafkaError: OFFSET_OUT_OF_RANGE, or KAFKA_STORAGE_ERROR or CORRUPT_MESSAGE if the file is damaged."""
         if offset < self.log_start_offset or offset > self.appender.log_end_offset:
@@ -438,8 +439,11 @@ class PartitionLog:
         end_offset = min(max_offset, self.appender.written_end_offset)
         if offset >= end_offset:
             return ReadResult(b"", offset)
+        checked = self if is_catching_up or offset < self.recovery.offset else None
         try:
-            read = reading.read(self.segments, offset, max_bytes, end_offset, at_least_one_batch, stored_bytes_min)
+            read = reading.read(
+                self.segments, offset, max_bytes, end_offset, at_least_one_batch, stored_bytes_min, checked
+            )
         except StorageError as error:
             raise report_failed_read(self, offset, error) from error
         if read.end_offset <= offset and at_least_one_batch and end_offset == self.written_end_offset:
@@ -455,26 +459,9 @@ class PartitionLog:
         """Returns the result of `read`, which reads this log. It is repeated after waits for the disk."""
         return until_cached(lambda cold: cold.attempt(self.disk, read))
 
-    def read_for_catch_up(
-        self, offset: int, *, max_bytes: int, max_offset: int, at_least_one_batch: bool
-    ) -> ReadResult:
-        """Like `read`, for a replica that catches up. Also checks base offsets and leader epochs.
-
-        The batch checksum does not cover these fields, so the replica could not notice that they are damaged."""
-        read = self.read(offset, max_bytes=max_bytes, max_offset=max_offset, at_least_one_batch=at_least_one_batch)
-        try:
-            is_expected = at_least_one_batch and offset < min(max_offset, self.written_end_offset)
-            if (read.records or is_expected) and has_damaged_header(self, offset, read):
-                raise CorruptionError("a batch has a wrong base offset or leader epoch")
-        except StorageError as error:
-            raise report_failed_read(self, offset, error) from error
-        return read
-
     def offset_for_timestamp(self, timestamp: int, *, max_offset: int) -> TimestampOffset | None:
         """Returns the first record below `max_offset` whose timestamp is at least `timestamp`."""
-        return reading.offset_for_timestamp(
-            self.segments, timestamp, start_offset=self.log_start_offset, max_offset=max_offset
-        )
+        return reading.offset_for_timestamp(self, timestamp, start_offset=self.log_start_offset, max_offset=max_offset)
 
     def offset_of_max_timestamp(self, *, max_offset: int) -> TimestampOffset | None:
         """Among the records below `max_offset`, returns the first one that has the largest timestamp."""

@@ -4,8 +4,8 @@ The positions where reads ended are remembered. A consumer that continues there,
 neither an index lookup nor a scan. A few start positions are remembered too, for other followers and consumers that
 read the same records.
 
-The lengths and offsets of all batches in a slice are checked. As in Kafka, the client verifies their checksums. A
-slice ends before a damage that is known, see segment_check.py.
+As in Kafka, the client verifies the checksums. A slice ends before a damage that is known (segment_check.py), and
+before a damaged header of an old batch (header_check.py).
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Protocol
 
+from millstream.broker.log.header_check import confirmed_bytes
 from millstream.broker.log.log_segments import LogSegments
 from millstream.broker.log.segment import Segment
+from millstream.broker.log.segment_check import CheckedLog
 from millstream.broker.log.stored_slices import StoredSlice
 from millstream.broker.log.validation import stored_outlines
 from millstream.protocol.errors import KafkaError
@@ -65,8 +67,9 @@ def read(
     end_offset: int,
     at_least_one_batch: bool,
     stored_bytes_min: int,
+    checked: CheckedLog | None,
 ) -> ReadResult:
-    """Read whole batches from `offset` on, see `PartitionLog.read`.
+    """Read whole batches from `offset` on, see `PartitionLog.read`. `checked` is the log, if headers need a check.
 
     Records must exist at `offset` and be written up to `end_offset`. Raises StorageError."""
     place = segments.read_positions.use(offset) or _locate(segments, offset)
@@ -78,6 +81,8 @@ def read(
     if position >= segment.size_bytes:
         # The remembered position was the end of a segment, or compaction removed everything after it. Continue in the
         # next segment.
+        if checked is not None:
+            confirmed_bytes(checked, segment, position, offset, 0)
         following = _segment_after(segments, segment)
         if following is None:
             return ReadResult(b"", offset)
@@ -89,6 +94,8 @@ def read(
         if not whole_batches(header, end_offset, segment, position, max_bytes)[0]:
             segments.read_positions.remember(offset, segment, position)
             return ReadResult(b"", offset)
+    if checked is not None:
+        available = confirmed_bytes(checked, segment, position, offset, min(available, max_bytes))
     length = min(available, max_bytes)
     if length >= stored_bytes_min:
         if segments.disk.before_read is not None:
@@ -212,15 +219,20 @@ def whole_batches(
 
 
 def offset_for_timestamp(
-    segments: LogSegments, timestamp: int, *, start_offset: int, max_offset: int
+    log: CheckedLog, timestamp: int, *, start_offset: int, max_offset: int
 ) -> TimestampOffset | None:
+    segments = log.segments
     for index in range(segments.index_of(start_offset), len(segments)):
         segment = segments[index]
         if segment.base_offset >= max_offset:
             return None
         if segment.max_timestamp < timestamp or not segment.size_bytes:
             continue
-        found = _first_at_or_after(segment, timestamp, start_offset)
+        try:
+            found = _first_at_or_after(log, segment, timestamp, start_offset)
+        except CorruptionError:
+            log.suspect(segment.base_offset)
+            raise
         if found is not None:
             return found if found.offset < max_offset else None
     return None
@@ -236,15 +248,18 @@ def timestamp_at(segments: LogSegments, offset: int) -> int | None:
     return None
 
 
-def _first_at_or_after(segment: Segment, timestamp: int, start_offset: int) -> TimestampOffset | None:
+def _first_at_or_after(log: CheckedLog, segment: Segment, timestamp: int, start_offset: int) -> TimestampOffset | None:
     # All records up to the time index entry are older than `timestamp`.
     _, floor_offset = segment.time_index.floor(timestamp - 1)
-    start = segment.find_batch(max(floor_offset, start_offset))
+    next_offset = max(floor_offset, start_offset)
+    start = segment.find_batch(next_offset)
     if start is None:
         return None
     for position, header in segment.scan(start[0]):
+        expected_offset, next_offset = next_offset, header.next_offset
         if header.max_timestamp < timestamp or header.last_offset < start_offset:
             continue
+        confirmed_bytes(log, segment, position, expected_offset, 0)  # raises if the header is damaged
         for offset, record_timestamp, _, _, _, _ in _outlines(segment, position, header):
             if record_timestamp >= timestamp and offset >= start_offset:
                 return TimestampOffset(offset, record_timestamp, header.partition_leader_epoch)

@@ -199,7 +199,7 @@ class Segment:
 
     def find_batch(self, offset: int) -> tuple[int, BatchHeader] | None:
         """Returns the first batch that ends at or after `offset`, or None. Raises KnownDamage."""
-        batches = self._intact_batches_around(offset) if self.damage else self.scan(self._start_for(offset))
+        batches = self._intact_batches_around(offset) if self.damage else self.scan(self.start_for(offset))
         return next((found for found in batches if found[1].last_offset >= offset), None)
 
     def damage_at(self, offset: int) -> Damage | None:
@@ -232,7 +232,7 @@ class Segment:
     def _after_damage(self, position: int) -> int:
         return max(position, self.damage[-1].end_position) if self.damage else position
 
-    def _start_for(self, offset: int) -> int:
+    def start_for(self, offset: int) -> int:
         """Returns the position of a batch at or before `offset` from the index. A wrong index is rebuilt."""
         last_offset, position = self.offset_index.floor(offset)
         if position == 0 or self._is_batch_start(position, last_offset):
@@ -253,11 +253,20 @@ class Segment:
 
     def rebuild_indexes(self, interval_bytes: int = 4096) -> None:
         """Rebuild offset index and time index from the batch headers."""
-        offsets, times, newest = build_indexes(self.scan(), self.base_offset, interval_bytes)
+        offsets, times, newest = build_indexes(self._ordered_batches(), self.base_offset, interval_bytes)
         self.offset_index.replace(offsets)
         self.time_index.replace(times)
         self._max_timestamp, self.offset_of_max_timestamp = newest
         self._bytes_since_entry = 0
+
+    def _ordered_batches(self) -> Iterator[tuple[int, BatchHeader]]:
+        """Like `scan`, but also raises CorruptionError at a damaged base offset, which must not get into an index."""
+        next_offset = self.base_offset
+        for position, header in self.scan():
+            if not next_offset <= header.base_offset <= header.last_offset <= self.base_offset + RELATIVE_OFFSET_MAX:
+                raise CorruptionError(f"{self.log_path} is damaged at byte {position}: the offsets are out of order")
+            next_offset = header.next_offset
+            yield position, header
 
     def truncate_to(self, offset: int, position: int) -> None:
         """Truncate the file at `position`, the start of the batch that contains `offset`, and truncate the indexes."""
@@ -268,7 +277,7 @@ class Segment:
         self.time_index.truncate_to(offset)
         self.transaction_index.truncate_to(offset)
         # The last batches may not be in the time index, so read their headers.
-        self._refresh_max_timestamp(self._start_for(self.time_index.last()[1]))
+        self._refresh_max_timestamp(self.start_for(self.time_index.last()[1]))
         self._bytes_since_entry = 0
 
     def _refresh_max_timestamp(self, position: int) -> None:

@@ -20,7 +20,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from operator import itemgetter
-from struct import Struct
 from typing import Protocol
 
 from millstream.broker.event_loop.background import in_worker
@@ -29,13 +28,11 @@ from millstream.broker.log.disk import Disk, LogDisk
 from millstream.broker.log.leader_epochs import LeaderEpochs
 from millstream.broker.log.log_config import LogConfig
 from millstream.broker.log.log_segments import LogSegments
-from millstream.broker.log.reading import ReadResult
 from millstream.broker.log.segment import Damage, Segment
 from millstream.checksum import crc32c
 from millstream.protocol.errors import KafkaError
 from millstream.protocol.records import (
     CHECKED_FROM,
-    LOG_OVERHEAD,
     MAGIC_POSITION,
     RECORD_BATCH_HEADER_SIZE,
     BatchHeader,
@@ -49,13 +46,6 @@ STEP_BYTES = 256 * 1024
 STEP_BATCHES = 128
 # The unit in which a disk loses data.
 PAGE_BYTES = 4096
-
-# How many batches with an unexpected leader epoch one read checks for damage. If there are more, the log's leader
-# epochs are wrong rather than the batches.
-DOUBTED_MAX = 4
-
-
-_unpack_unchecked = Struct(">qii7xi").unpack_from  # base offset, length, leader epoch, last offset delta
 
 
 class CheckedLog(Protocol):
@@ -148,6 +138,12 @@ class SegmentCheck:
     def has_found_damage(self) -> bool:
         """Whether the check has found damage, even if its end is not known yet."""
         return bool(self.damage) or self._damaged_from is not None
+
+    def has_damage(self, position: int, offset: int) -> bool:
+        """Whether a damage was found that begins at or before `position`, and ends after `offset`."""
+        if self._damaged_from is not None and self._damaged_from <= position < self.position:
+            return True
+        return any(each.position <= position and each.end_offset > offset for each in self.damage)
 
     def run(self, disk: Disk) -> list[Damage]:
         """Do all steps. Raises StorageError."""
@@ -367,33 +363,6 @@ async def check_segment(
     if is_current() and segment.damage == known:
         report_damage(log, segment, check.damage)
     return is_current()
-
-
-def has_damaged_header(log: CheckedLog, offset: int, read: ReadResult) -> bool:
-    """Whether one of the batches that were just read from `offset` has a wrong leader epoch or base offset.
-
-    A replica that copies them cannot notice that by their checksums. Raises StorageError."""
-    if not read.records:
-        return is_damaged_at(log, offset)  # nothing was read, perhaps because the next base offset is too high
-    doubted: list[int] = []
-    epochs, next_offset, gap_offset = log.leader_epochs, offset, -1
-    epoch = epochs.epoch_of(offset)
-    has_one_epoch = epoch == epochs.epoch_of(read.end_offset - 1)
-    position, records = 0, read.records
-    while position < len(records):  # hot path: runs for every batch of a follower's catch-up
-        base_offset, length, stored_epoch, last_offset_delta = _unpack_unchecked(records, position)
-        if stored_epoch != (epoch if has_one_epoch else epochs.epoch_of(base_offset + last_offset_delta)):
-            doubted.append(next_offset)
-        gap_offset = next_offset if base_offset > next_offset else -1
-        if gap_offset == offset:
-            # The read begins after a gap. It may have skipped a batch whose base offset is too low.
-            doubted.append(offset)
-        next_offset = base_offset + last_offset_delta + 1
-        position += LOG_OVERHEAD + length
-    # A base offset that is too high makes the next batch overlap, and a read ends before an overlap. So only the last
-    # batch needs this check, if it follows a gap.
-    doubted[DOUBTED_MAX:] = [gap_offset] if gap_offset >= 0 else []
-    return any(is_damaged_at(log, each) for each in doubted)
 
 
 def is_damaged_at(log: CheckedLog, offset: int) -> bool:

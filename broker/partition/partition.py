@@ -551,12 +551,12 @@ class Partition:
 
     def read_as_replica(self, offset: int, *, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
         """Read for a follower: all records that are in the journal, committed or not. Raises KafkaError."""
-        is_catching_up = offset < self._leader().committed.progress
-        return (self.log.read_for_catch_up if is_catching_up else self.log.read)(
+        return self.log.read(
             offset,
             max_bytes=max_bytes,
             max_offset=self.log.journalled_end_offset,
             at_least_one_batch=at_least_one_batch,
+            is_catching_up=offset < self._leader().committed.progress,
         )
 
     @property

@@ -143,6 +143,25 @@ def test_new_follower_gets_the_right_bytes_from_a_damaged_leader(field):
 
 
 @pytest.mark.essential
+@pytest.mark.parametrize(
+    ("field", "offset"),
+    mostly_exhaustive([("base offset, lowest bit", 110), ("length, a little", 30), ("leader epoch", 50)]),
+)
+def test_consumer_waits_for_the_repair_of_a_header_below_the_checkpoint(field, offset):
+    cluster, leader, *_ = start(CHECKPOINTS)
+    cluster.world.run_for(3)
+    expected, records = stored(leader), fetch(cluster, leader, offset).records
+    path = flip(leader, offset, field)
+
+    assert fetch(cluster, leader, offset).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+
+    wait_for_bytes(cluster, [leader], expected)
+    assert fetch(cluster, leader, offset).records == records
+    assert leader.machine.disk.exists(f"{path}.damaged")
+    cluster.world.close()
+
+
+@pytest.mark.essential
 def test_background_check_repairs_a_follower_and_keeps_the_damaged_file(caplog):
     cluster, leader, follower, _ = start(BACKGROUND)
     path = flip(follower, 50)

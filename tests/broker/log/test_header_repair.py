@@ -1,8 +1,9 @@
-"""A flipped bit in a batch header never makes recovery lose or move records."""
+"""A flipped bit in a batch header never makes recovery or a read lose or move records."""
 
 from __future__ import annotations
 
 import itertools
+from contextlib import suppress
 
 import pytest
 from simulation import SimulatedFilesystem
@@ -12,9 +13,12 @@ from support.log.batches import NOW_MS
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.log import journal_entries
+from millstream.broker.log.damage_reports import report_damage
 from millstream.broker.log.segment_check import ExpectedSegment, SegmentCheck
 from millstream.broker.node.storage import open_storage
-from millstream.protocol.records import RECORD_BATCH_HEADER_SIZE, iterate_batches
+from millstream.protocol.errors import KafkaError
+from millstream.protocol.records import MAGIC_POSITION, RECORD_BATCH_HEADER_SIZE, iterate_batches
+from millstream.wal import CorruptionError
 
 TOPIC_ID = bytes(range(16))
 CONFIGS = {flush: BrokerConfig.from_properties({"log.dirs": "data", "flush": flush}) for flush in ("commit", "os")}
@@ -129,3 +133,58 @@ def test_older_copy_of_a_segment_keeps_its_epochs():
     log = start(disk := disk.kill(), "commit").logs.find(TOPIC_ID, 0)
 
     assert files_of(disk, log) == older
+
+
+def read_from(log, offset, **limits):
+    """Returns the bytes that a consumer gets before the end of the log, or before an error."""
+    found = b""
+    with suppress(KafkaError):
+        while offset < log.log_end_offset:
+            read = log.read(offset, max_offset=log.log_end_offset, **limits)
+            assert read.end_offset > offset
+            found, offset = found + bytes(read.records if read.stored is None else read.stored.read()), read.end_offset
+    return found
+
+
+@pytest.mark.parametrize("limits", mostly_exhaustive([{"max_bytes": 10**6, "stored_bytes_min": 1}, {"max_bytes": 1}]))
+@pytest.mark.parametrize("steps", mostly_exhaustive(["sLLrseLc", "sssrsessc", "LLLLrsc"]))
+def test_flipped_header_below_the_checkpoint_is_never_read(steps, limits):
+    files = files_of(*written(steps))
+    batches = [files[path][at : at + header.size_bytes] for path, at, header in batches_in(files)]
+    flips = [(byte, 0x81) for byte in range(MAGIC_POSITION + 1)] + [
+        (byte, bit) for byte in (7, 11, 15) for bit in (1, 2, 4)
+    ]
+    for (index, (path, at, header)), (byte, mask) in itertools.product(enumerate(batches_in(files)), flips):
+        (disk, log), case = written(steps), f"byte {byte} ^ {mask} of offset {header.base_offset}"
+        disk.damage(path, at + byte, bytes([files[path][at + byte] ^ mask]))
+        suspected = {}
+        log.on_damage = suspected.__setitem__
+
+        for offset in range(header.last_offset, -1, -1):
+            assert b"".join(batches[offset // 2 : index]).startswith(read_from(log, offset, **limits)), case
+
+        segment = log.segments[log.segments.index_of(suspected[log])]
+        report_damage(log, segment, SegmentCheck(ExpectedSegment.of(log, segment)).run(log.disk))
+        [damage] = segment.damage
+        assert read_from(log, 0, **limits) == b"".join(batches[:index]), case
+        assert read_from(log, damage.end_offset, **limits) == b"".join(batches[damage.end_offset // 2 :]), case
+
+
+@pytest.mark.parametrize("max_bytes", [1, 300, 10**6])
+def test_gaps_below_the_checkpoint_are_read_from_any_offset(max_bytes):
+    disk, log = written("gsgsgLegLsrgsgesgsgsgsgsc")
+    files = files_of(disk, log)
+
+    for offset in range(log.log_end_offset):
+        rest = [
+            files[path][at : at + each.size_bytes] for path, at, each in batches_in(files) if each.next_offset > offset
+        ]
+        assert read_from(log, offset, max_bytes=max_bytes) == b"".join(rest)
+
+
+def test_search_by_time_does_not_return_a_flipped_offset():
+    disk, log = written("ssssc")
+    disk.damage(log.active.log_path, 7, b"\x04")
+
+    with pytest.raises(CorruptionError):
+        log.offset_for_timestamp(0, max_offset=8)
