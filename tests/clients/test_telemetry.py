@@ -12,12 +12,14 @@ from support.processes.raw_client import RawClient
 
 from millstream.protocol.api_keys import ApiKey
 from millstream.protocol.config_numbers import ResourceType
+from millstream.protocol.errors import ErrorCode
 from millstream.protocol.messages.api_versions import ApiVersionsRequest
 from millstream.protocol.messages.configs import (
     AlterableConfig,
     AlterConfigsResource,
     IncrementalAlterConfigsRequest,
 )
+from millstream.protocol.messages.telemetry import GetTelemetrySubscriptionsRequest, PushTelemetryRequest
 
 TELEMETRY = {ApiKey.GET_TELEMETRY_SUBSCRIPTIONS, ApiKey.PUSH_TELEMETRY}
 
@@ -62,3 +64,17 @@ def test_metrics_of_a_producer_are_forwarded_with_its_name(start_broker: StartBr
 
 def test_node_without_a_collector_does_not_ask_for_metrics(start_broker: StartBroker) -> None:
     assert not advertised(start_broker()) & TELEMETRY
+
+
+@pytest.mark.exhaustive
+def test_metrics_above_the_announced_size_are_refused(start_broker, receiver):
+    broker = start_broker({"telemetry.otlp.endpoint": receiver.url, "telemetry.max.bytes": "10"})
+    for resources, expected in ((5, ErrorCode.NONE), (6, ErrorCode.TELEMETRY_TOO_LARGE)):
+        with RawClient(broker.bootstrap) as client:
+            given = client.call(GetTelemetrySubscriptionsRequest(), version=0)
+            push = PushTelemetryRequest(
+                client_instance_id=given.client_instance_id,
+                subscription_id=given.subscription_id,
+                metrics=b"\x0a\x00" * resources,
+            )
+            assert (given.telemetry_max_bytes, client.call(push, version=0).error_code) == (10, expected)

@@ -41,6 +41,8 @@ class SimulatedObjectStore:
         self.objects: dict[str, bytes] = {}
         # The names of the methods that fail.
         self.refused: set[str] = set()
+        # The names of the methods whose requests wait for ever.
+        self.unanswered: set[str] = set()
 
     def put(self, key: str, data: bytes) -> None:
         assert key not in self.objects, f"{key} would be overwritten"
@@ -126,7 +128,8 @@ class ObjectStoreClient:
             else:
                 answer.set_result(result)
 
-        store.world.after(rng.choice(WAY_S), arrive)
+        if name not in store.unanswered:
+            store.world.after(rng.choice(WAY_S), arrive)
         found: T = await answer
         return found
 

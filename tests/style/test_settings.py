@@ -41,20 +41,6 @@ TESTED_AS_CONFIG = {
     "ssl.principal.mapping.rules",
     "streams.assignor.name",
 }
-# Code reads these, but no test sets them. Add none.
-NOT_TESTED = {
-    "delegation.token.expiry.check.interval.ms",
-    "remote.log.index.file.cache.total.size.bytes",
-    "remote.log.manager.copier.thread.pool.size",
-    "remote.log.reader.threads",
-    "replica.fetch.backoff.ms",
-    "replica.socket.timeout.ms",
-    "replication.quota.window.num",
-    "replication.quota.window.size.seconds",
-    "share.coordinator.write.timeout.ms",
-    "telemetry.max.bytes",
-    "test.control.directory",
-}
 
 
 @cache
@@ -101,7 +87,7 @@ def test_every_setting_is_set_by_a_test_of_behaviour() -> None:
     for name, each in definitions.items():
         if each.synonym and not tested.isdisjoint((name, each.synonym)):
             tested |= {name, each.synonym}
-    assert sorted(definitions.keys() - tested - TESTED_AS_CONFIG - NOT_TESTED) == []
+    assert sorted(definitions.keys() - tested - TESTED_AS_CONFIG) == []
 
 
 def test_every_group_setting_is_read() -> None:

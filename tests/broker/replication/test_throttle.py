@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from support.clocks import ManualMachine
 from support.processes.images import after, cluster_of
 
 from millstream.broker.config import BrokerConfig
@@ -82,3 +83,16 @@ def test_throttle_is_never_exceeded_without_a_rate() -> None:
     throttle = throttle_of(LEADER, "*")
     throttle.record(1 << 60)
     assert not throttle.is_exceeded
+
+
+@pytest.mark.parametrize(("count", "seconds", "is_exceeded"), [("2", "1", False), ("4", "1", True), ("2", "2", True)])
+def test_bytes_count_until_all_windows_have_passed(count, seconds, is_exceeded):
+    windows = {"replication.quota.window.num": count, "replication.quota.window.size.seconds": seconds}
+    config, now_ms = BrokerConfig.from_properties(windows | {"follower.replication.throttled.rate": "1"}), 0
+    publisher, clock = MetadataPublisher(cluster_of(1)), ManualMachine(0, lambda: now_ms)
+    throttle = ReplicationThrottle(FOLLOWER, config, config=lambda: config, publisher=publisher, clock=clock)
+    throttle.record(1000)
+
+    now_ms = 3000
+
+    assert throttle.is_exceeded is is_exceeded

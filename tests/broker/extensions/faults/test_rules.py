@@ -5,8 +5,18 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.processes.raw_client import RawClient
 
-from millstream.broker.extensions.faults.rules import FaultRule, FaultRules, InvalidRule, make_rule, parse_rule
+from millstream.broker.extensions.faults.rules import (
+    RULES_DIRECTORY,
+    FaultRule,
+    FaultRules,
+    InvalidRule,
+    make_rule,
+    parse_rule,
+)
+from millstream.protocol.errors import ErrorCode
+from millstream.protocol.messages.groups import HeartbeatRequest
 
 DISCONNECT = {"action": "disconnect", "api": "Fetch"}
 
@@ -54,3 +64,14 @@ def test_first_matching_rule_applies_until_it_is_removed(tmp_path: Path) -> None
 def test_invalid_rule_is_refused_with_the_reason(rule: bytes, reason: str) -> None:
     with pytest.raises(InvalidRule, match=reason):
         parse_rule(rule)
+
+
+@pytest.mark.exhaustive
+def test_node_applies_the_rules_in_its_control_directory(start_broker, tmp_path):
+    broker = start_broker({"test.control.port": "0", "test.control.directory": str(tmp_path / "shared")})
+    rule = make_rule({"action": "error", "api": "Heartbeat", "error": "ILLEGAL_GENERATION"})
+
+    FaultRules(tmp_path / "shared" / RULES_DIRECTORY).add(rule)
+
+    with RawClient(broker.bootstrap) as client:
+        assert client.call(HeartbeatRequest(group_id="any"), version=0).error_code == ErrorCode.ILLEGAL_GENERATION

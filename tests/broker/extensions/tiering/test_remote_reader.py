@@ -18,6 +18,7 @@ from support.tiering.copied_log import CHUNK_BYTES
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.controller.remote_logs import shortened
+from millstream.broker.extensions.tiering.object_store import INDEXES
 from millstream.broker.extensions.tiering.remote_reader import RemoteRead
 from millstream.broker.log import AppendOrigin, LogConfig
 from millstream.broker.log.retention import apply_retention
@@ -74,9 +75,11 @@ def mixed_log() -> LogOnDisk:
     return on_disk
 
 
-def run(scenario: Callable[[CopiedLog], Awaitable[None]], on_disk: LogOnDisk | None = None) -> None:
+def run(scenario: Callable[[CopiedLog], Awaitable[None]], on_disk: LogOnDisk | None = None, settings=None) -> None:
+    config = BrokerConfig.from_properties(settings or {})
+
     async def with_copies() -> None:
-        copied = CopiedLog(on_disk or mixed_log(), asyncio.get_running_loop(), config=BrokerConfig.from_properties({}))
+        copied = CopiedLog(on_disk or mixed_log(), asyncio.get_running_loop(), config=config)
         copied.copy()
         assert len(copied.copies.segments) > 3
         try:
@@ -348,3 +351,31 @@ def test_response_keeps_no_other_records_in_memory() -> None:
             assert memoryview(kept).nbytes <= max_bytes
 
     run(scenario)
+
+
+def read_batch(copied, offset):
+    return copied.reader.read(copied.partition, offset, max_bytes=1, isolation=EVERYTHING, at_least_one_batch=True)
+
+
+@pytest.mark.parametrize("threads", [1, 3])
+def test_store_gets_only_as_many_requests_at_once_as_there_are_reader_threads(threads):
+    async def scenario(copied):
+        copied.store.held_back = asyncio.Event()
+        reads = asyncio.gather(*[read_batch(copied, each.base_offset) for each in copied.copies.segments])
+        for _ in range(50):
+            await asyncio.sleep(0)  # one iteration of the event loop
+        assert len(copied.store.reads) == threads
+        copied.store.held_back.set()
+        await reads
+
+    run(scenario, settings={"remote.log.reader.threads": str(threads)})
+
+
+@pytest.mark.parametrize(("size", "loads"), [("1", 2), ("100000", 1)])
+def test_indexes_are_loaded_again_unless_they_fit_into_their_cache(size, loads):
+    async def scenario(copied):
+        for offset in (2, 1):
+            await read_batch(copied, offset)
+        assert sum(key.endswith(INDEXES) for key, _, _ in copied.store.reads) == loads
+
+    run(scenario, settings={"remote.log.index.file.cache.total.size.bytes": size})
