@@ -149,10 +149,10 @@ def test_follower_tries_again_within_its_backoff(backoff_ms, end_offset):
     follower.machine.disk.fail("write", errno.ENOSPC, path_part=f"{TOPIC}-0", times=-1)
     topic = TopicProduceData(name=TOPIC, partition_data=[PartitionProduceData(records=batch(b"value"))])
     call(cluster, leader, ProduceRequest(acks=1, timeout_ms=5000, topic_data=[topic]), 9)
-    cluster.world.run_for(7)
+    cluster.world.run_for(1.5)
 
     follower.machine.disk.forget_faults()
-    cluster.world.run_for(1)
+    cluster.world.run_for(0.3)
 
     assert log_of(follower).log_end_offset == end_offset
     cluster.world.close()

@@ -35,6 +35,7 @@ COMMITTED = IsolationLevel.READ_COMMITTED
 class TransactionalWriter:
     def __init__(self, on_disk: LogOnDisk) -> None:
         self._on_disk = on_disk
+        self.leader_epoch = 1
         self._sequences: dict[int, int] = {}
 
     def write(self, producer_id: int, value: bytes, timestamp: int = NOW_MS) -> None:
@@ -48,14 +49,15 @@ class TransactionalWriter:
                 producer_epoch=0,
                 base_sequence=sequence,
                 transactional=True,
-            )
+            ),
+            leader_epoch=self.leader_epoch,
         )
 
     def end(self, producer_id: int, control_type: ControlType) -> None:
         marker = end_transaction_marker(
             control_type, producer_id=producer_id, producer_epoch=0, coordinator_epoch=1, timestamp_ms=NOW_MS
         )
-        self._on_disk.append(marker, origin=AppendOrigin.COORDINATOR)
+        self._on_disk.append(marker, leader_epoch=self.leader_epoch, origin=AppendOrigin.COORDINATOR)
 
 
 def mixed_log() -> LogOnDisk:
@@ -68,10 +70,11 @@ def mixed_log() -> LogOnDisk:
         writer.write(2, b"second-%d" % round_, NOW_MS + 10 * round_ - 25)
         writer.end(2, COMMIT if round_ % 2 else ABORT)
         values = [b"%d-%d" % (round_, number) * (round_ + 1) for number in range(round_ % 4 + 1)]
-        on_disk.append(batch(*values, timestamp=NOW_MS + 7 * round_), leader_epoch=1 + round_ // 6)
+        writer.leader_epoch = 1 + round_ // 6
+        on_disk.append(batch(*values, timestamp=NOW_MS + 7 * round_), leader_epoch=writer.leader_epoch)
     writer.end(1, ABORT)
     for value in (b"x", b"y", b"z"):
-        on_disk.append(batch(value * 400))
+        on_disk.append(batch(value * 400), leader_epoch=writer.leader_epoch)
     return on_disk
 
 
