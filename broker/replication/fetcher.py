@@ -411,8 +411,8 @@ class Fetcher:
                 followed.partition.delete_below(min(data.log_start_offset, followed.partition.high_watermark))
             self._back_off(followed, str(error))
             return False
-        followed.failures = 0
-        followed.problem = ""
+        if followed not in self._storing:  # otherwise the disk may still refuse the records
+            followed.failures, followed.problem = 0, ""
         return True
 
     def _apply_leader_offsets(self, followed: Followed, data: PartitionData) -> None:
@@ -470,6 +470,7 @@ class Fetcher:
         if followed.partition.log.log_end_offset == followed.fetch_offset:
             self._back_off(followed, "the disk refused the fetched records")
         else:
+            followed.failures, followed.problem = 0, ""
             self._to_fetch[followed] = None
         if not self._storing:
             self._send_next()
