@@ -116,6 +116,6 @@ class HandlerNode:
         """Encode and decode both messages, so that they contain only the fields of this version."""
         received = decode(REQUESTS[key], version, encode(request, version))
         context = self.world.context(version)
-        context.session.listener_name = listener
+        context.api_key, context.session.listener_name = key, listener
         response = self.world.ask(HANDLERS[key].handle(self.services, context, received)).response
         return as_received(response, version)

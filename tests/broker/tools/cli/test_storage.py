@@ -34,6 +34,7 @@ def test_format_adds_users_and_replaces_them_when_it_runs_again(data):
 @pytest.mark.parametrize("left", ["metadata", "orders-0"])
 def test_format_changes_nothing_when_the_node_has_been_started(left, data, capsys):
     (data / left).mkdir(parents=True)
+    (data / left / f"{0:020}.log").touch()
     assert run(["storage", "format", "--add-scram", USER]) == 1
     assert run(["storage", "format", "--add-scram", USER, "--ignore-formatted"]) == 0
     assert users(data) == []
