@@ -158,6 +158,7 @@ def produce(
     _check_keys(format, key_separator, key, tombstones=tombstones)
     encoders = NO_SCHEMAS if schemas is None else _encoders(client, topic, schemas)
     parse = line_parser(format, key_separator=key_separator, tombstones=tombstones, encoders=encoders, key=key)
+    keeps_blank = tombstones or (encoders.value is not None and encoders.value.is_for_text)
     started_s = time.monotonic()
     with needing(client, "WRITE", topic, ["--producer", "--topic", topic]):
         producer = Producer(
@@ -170,7 +171,7 @@ def produce(
         lines = LineImport(producer, parse, headers=headers, skip=skip_lines)
         size = os.path.getsize(file) if file and os.path.exists(file) else None
         with progress_bar("Producing", total=size) as advance:
-            chunks = read_lines(file, lambda: _line_bytes_max(client, topic, compression), keeps_blank=tombstones)
+            chunks = read_lines(file, lambda: _line_bytes_max(client, topic, compression), keeps_blank=keeps_blank)
             lines.write(chunks, advance)
     seconds, count = time.monotonic() - started_s, producer.written_count
     show_result(
