@@ -1,5 +1,6 @@
 """librdkafka's producers and consumers for the history checker; see ../../histories/README.md."""
 
+import contextlib
 import json
 import os
 import sys
@@ -24,6 +25,7 @@ class Session:
     def __init__(self):
         self.producer = self.consumer = None
         self.polled = []
+        self.commits_automatically = False
 
     def open(self, command):
         common = {"bootstrap.servers": command["bootstrap"], "log_level": 4}
@@ -36,12 +38,15 @@ class Session:
             self.producer.init_transactions(INIT_TIMEOUT_S)
 
     def open_consumer(self, command, common):
+        self.commits_automatically = "subscribe" in command and "transactional_id" not in command
         settings = {
             "group.id": command.get("group", "unused"),
             "group.protocol": command.get("protocol", "classic"),
             "auto.offset.reset": "earliest",
             "isolation.level": "read_committed" if command["read_committed"] else "read_uncommitted",
-            "enable.auto.commit": "subscribe" in command and "transactional_id" not in command,
+            "enable.auto.commit": self.commits_automatically,
+            # Otherwise `close` commits the offsets of prefetched markers, with any broker (librdkafka's issue 3400).
+            "enable.auto.offset.store": False,
         }
         if "fetch_bytes" in command:
             settings["max.partition.fetch.bytes"] = command["fetch_bytes"]
@@ -98,6 +103,9 @@ class Session:
             if message.error():
                 return {"records": self.polled, "error": str(message.error())}
             self.polled.append(described(message))
+            if self.commits_automatically:
+                with contextlib.suppress(KafkaException):  # the partition was revoked
+                    self.consumer.store_offsets(message)
             message = self.consumer.poll(0) if len(self.polled) < POLL_RECORDS_MAX else None
         return {"records": self.polled}
 
