@@ -9,10 +9,10 @@ from __future__ import annotations
 from millstream.broker.handler_support import Services
 from millstream.broker.request import CloseConnection, Session
 
-# A connection is closed when its client has kept asking for this long. An election is usually over by then.
-SEARCH_MS_MAX = 2500
-# Clients that lack a leader ask about once a second. After this pause, a client has found it elsewhere.
-PAUSE_MS_MAX = 2000
+# A connection is closed when its client has kept asking for this long.
+SEARCH_MS_MAX = 900
+# Clients that lack a leader ask every second or two. After this pause, a client has found it elsewhere.
+PAUSE_MS_MAX = 4000
 
 
 def require_current_leaders(services: Services, session: Session, *, is_search: bool) -> None:

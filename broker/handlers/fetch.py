@@ -191,7 +191,11 @@ def _add_leader_hints(services: Services, context: RequestContext, response: Fet
             yield
             if data.error_code in MOVED:
                 hints = hints or LeaderHints(
-                    services.metadata.image, context.session.listener_name, LeaderIdAndEpoch, NodeEndpoint
+                    services.metadata.image,
+                    context.session.listener_name,
+                    LeaderIdAndEpoch,
+                    NodeEndpoint,
+                    services.node_id,
                 )
                 hints.add(data, topic.topic or topic.topic_id, data.partition_index)
     if hints is not None and context.api_version >= NODE_ENDPOINTS_MIN_VERSION:

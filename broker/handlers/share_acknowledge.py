@@ -32,7 +32,9 @@ async def handle(
 
     def answer() -> Steps[ShareAcknowledgeResponse]:
         response = ShareAcknowledgeResponse(acquisition_lock_timeout_ms=lock_ms)
-        hints = LeaderHints(services.metadata.image, context.session.listener_name, LeaderIdAndEpoch, NodeEndpoint)
+        hints = LeaderHints(
+            services.metadata.image, context.session.listener_name, LeaderIdAndEpoch, NodeEndpoint, services.node_id
+        )
         topics: dict[bytes, ShareAcknowledgeTopicResponse] = {}
         for (topic_id, index), error in outcomes.items():
             if topic_id not in topics:

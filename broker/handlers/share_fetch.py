@@ -52,7 +52,7 @@ class _FetchSender(ShareSender):
             for data in topic.partitions:
                 if data.error_code in MOVED or data.acknowledge_error_code in MOVED:
                     hints = hints or LeaderHints(
-                        services.metadata.image, session.listener_name, LeaderIdAndEpoch, NodeEndpoint
+                        services.metadata.image, session.listener_name, LeaderIdAndEpoch, NodeEndpoint, services.node_id
                     )
                     hints.add(data, topic.topic_id, data.partition_index)
         if hints is not None:

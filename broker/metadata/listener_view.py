@@ -70,6 +70,7 @@ class ListenerView:
 class PartitionResponse(Protocol):
     # LeaderIdAndEpoch, which Produce and Fetch define separately.
     current_leader: Any
+    error_code: int
 
 
 class LeaderHints(Generic[E]):
@@ -79,13 +80,19 @@ class LeaderHints(Generic[E]):
     request. `endpoints` has the address of each leader once, for the `node_endpoints` of the response."""
 
     def __init__(
-        self, image: MetadataImage, listener: str, make_leader: Callable[..., object], make_endpoint: Callable[..., E]
+        self,
+        image: MetadataImage,
+        listener: str,
+        make_leader: Callable[..., object],
+        make_endpoint: Callable[..., E],
+        node_id: int,
     ) -> None:
-        """`listener` is the name of the listener to which the client is connected.
+        """`listener` is the name of the listener to which the client is connected, and `node_id` is this node.
 
         `make_leader` and `make_endpoint` create the response's own LeaderIdAndEpoch and NodeEndpoint."""
         self._image = image
         self._listener = listener
+        self._node_id = node_id
         self._make_leader = make_leader
         self._make_endpoint = make_endpoint
         self._endpoints: dict[int, E] = {}
@@ -103,6 +110,8 @@ class LeaderHints(Generic[E]):
         if found is None or not 0 <= index < len(found.partitions):
             return
         partition = found.partitions[index]
+        if partition.leader == self._node_id and response.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
+            return  # This node has given the partition up. With a hint, librdkafka would not ask for the new leader.
         address = self._image.endpoint(partition.leader, self._listener)
         if address is None:
             return

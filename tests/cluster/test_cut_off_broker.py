@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -40,11 +41,16 @@ def test_isolated_broker_leads_no_partition_until_it_is_connected_again(tmp_path
         assert created.topics[0].error_code == ErrorCode.NONE
         assert victim in metadata_from(alone)[1]
 
+        def own_view():
+            """On a new connection, because a node that is cut off closes those on which a client keeps asking."""
+            with closing(Connection("127.0.0.1", cluster.client_ports[victim], timeout_s=PATIENCE_S)) as connection:
+                return metadata_from(connection)
+
         with cluster.links.cut(victim, *others):
             # The isolated broker and the controller detect it independently.
             wait_until(lambda: victim not in set.union(*metadata_from(elsewhere)), "the metadata omits it")
-            wait_until(lambda: victim not in metadata_from(alone)[1], "it has stopped leading")
-            assert victim in metadata_from(alone)[0]
+            wait_until(lambda: victim not in own_view()[1], "it has stopped leading")
+            assert victim in own_view()[0]
 
         wait_until(lambda: victim in metadata_from(elsewhere)[0], "the broker is no longer fenced")
-        wait_until(lambda: metadata_from(alone)[1] <= set(others), "the others lead, also according to this one")
+        wait_until(lambda: own_view()[1] <= set(others), "the others lead, also according to this one")

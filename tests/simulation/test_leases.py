@@ -156,4 +156,4 @@ def test_client_that_keeps_asking_a_cut_off_node_is_disconnected_if_others_may_s
             answers += 1
             cluster.world.run_for(1)
 
-    assert answers == (3 if others_run else 6)
+    assert answers == (1 if others_run else 6)

@@ -333,7 +333,7 @@ def add_leader_hints(services: Services, version: int, listener: str, response: 
         if partition.error_code in MOVED
     ]
     if moved:
-        hints = LeaderHints(services.metadata.image, listener, LeaderIdAndEpoch, NodeEndpoint)
+        hints = LeaderHints(services.metadata.image, listener, LeaderIdAndEpoch, NodeEndpoint, services.node_id)
         for partition, topic_name_or_id in moved[:LEADER_HINTS_MAX]:
             hints.add(partition, topic_name_or_id, partition.index)
         response.node_endpoints = hints.endpoints
