@@ -106,8 +106,11 @@ class Checker:
         self._newest = newest
         self._metadata_offsets.observe(node_id, process, broker.image.metadata_offset)
         if broker.quorum is not None and broker.quorum.term > 0:  # 0 until the quorum state was read from the disk
-            # Also across restarts, because a term is written to the disk before it is used.
-            self._terms.observe((node_id, broker.metadata_log), None, broker.quorum.term)
+            self._terms.observe(node_id, process, broker.quorum.term)
+            # Also across restarts, because a term is written to the disk before it is used. Only a follower or
+            # candidate whose disk is stalled knows a later one, see raft/stalled_storage.py.
+            used = broker.quorum.term if broker.quorum.is_leader else broker.quorum._node._state.durable_term
+            self._terms.observe((node_id, broker.metadata_log), None, used)
         for partition in broker.table or ():
             self._check_partition(broker, partition)
 
