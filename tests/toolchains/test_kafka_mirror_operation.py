@@ -153,9 +153,11 @@ def test_copy_is_readable_and_warns_of_missed_deletions_after_kafka_was_away(
     try:
         mirrored.wait(lambda status: bool(status.topics[0].partitions[0].reason), "the source does not answer")
         assert committed_values(mirrored.target, "away") == [(0, b"v")]
+        mirrored.pause("away")  # a mirror that returns before the new records misses nothing
     finally:
         kafka.start()
     deliver(producer(kafka.bootstrap), "away", [{"key": b"k"}, {"key": b"l", "value": b"v"}])
+    mirrored.change("resume")
     mirrored.wait_until_copied("away")
     assert {kind for kind, _, _ in mirrored.wait_for_events("away")} == {"tombstones"}
 
