@@ -238,7 +238,7 @@ class DeadLetters:
         letters: list[Record] = []
         size = RECORD_BATCH_HEADER_SIZE
         originals = _Originals()
-        reads_originals = has_record or has_headers or self._has_records_after(now_ms)
+        reads_originals = has_record or has_headers or await self._has_records_after(now_ms)
         for dead in chosen:
             for offset in range(dead.first, dead.last + 1):
                 own = self._headers(source, offset, dead)
@@ -261,11 +261,12 @@ class DeadLetters:
                 letters.append(letter)
         return letters
 
-    def _has_records_after(self, timestamp: int) -> bool:
+    async def _has_records_after(self, timestamp: int) -> bool:
         """Whether the log has a record that is newer than `timestamp`, as happens if a producer's clock is ahead."""
         log = self._partition.log
+        search = partial(log.offset_for_timestamp, timestamp + 1, max_offset=log.log_end_offset)
         try:
-            return log.offset_for_timestamp(timestamp + 1, max_offset=log.log_end_offset) is not None
+            return await awaited(log.without_blocking(search)) is not None
         except (KafkaError, StorageError):
             return False  # The dead letter can be written without reading the original record.
 
