@@ -23,7 +23,7 @@ from millstream.broker.extensions.tiering.object_store import (
 )
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership, RemoteLogRequests
 from millstream.broker.extensions.tiering.uploader import Uploader
-from millstream.broker.log import LeaderEpochs, PartitionLog, dated_segment
+from millstream.broker.log import LeaderEpochs, PartitionLog, awaited, dated_segment
 from millstream.broker.metadata import MetadataPublisher, RemoteChange, RemoteLog, RemoteSegment
 from millstream.broker.platform.clock import Dated, ExpiryClock
 from millstream.protocol.errors import KafkaError
@@ -69,11 +69,15 @@ class RemoteLogMaintenance:
         self._has_searched = False
         self._next_search_ms = self._next_deletion_ms = clock.monotonic_ms()
 
-    def next_step(self) -> Step | None:
+    async def next_step(self) -> Step | None:
         """Returns an async function that does the next maintenance step, or None if no step is due.
 
         The step is chosen from the current state, so call it at once or discard it. It raises KafkaError,
         ObjectStoreError and StorageError."""
+        return await awaited(self.leadership.partition.log.without_blocking(self._choose_step))
+
+    def _choose_step(self) -> Step | None:
+        """Must change nothing, because it is repeated after each wait for the disk."""
         leadership, remote_log, requests = self.leadership, self._remote_log(), self._requests
         partition = leadership.partition
         log = partition.log
@@ -98,7 +102,10 @@ class RemoteLogMaintenance:
         if remote_log.end_offset and self._clock.monotonic_ms() >= self._next_search_ms:
             return self._remove_leftovers
         source = self._uploader.next_segment(leadership, remote_log)
-        return None if source is None else partial(self._uploader.upload, leadership, remote_log, source)
+        if source is None:
+            return None
+        _ = source.segment.max_timestamp  # the upload needs it, and would block while it is read
+        return partial(self._uploader.upload, leadership, remote_log, source)
 
     async def _delete(self, segments: tuple[RemoteSegment, ...]) -> None:
         partition = self.leadership.partition

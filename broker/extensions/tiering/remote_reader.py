@@ -22,6 +22,7 @@ from millstream.broker.log import (
     LeaderEpochs,
     ProducerStates,
     TimestampOffset,
+    awaited,
     replay_batches,
 )
 from millstream.broker.metadata import RemoteLog, RemoteSegment
@@ -126,6 +127,18 @@ class RemoteReader:
                 # next records may have moved from the disk to the object store during the await.
                 offset, log = next_offset, self._log_of(partition)
                 segment = log.find(offset)
+        read_here = partial(self._read_locally, partition, offset, max_bytes, isolation, at_least_one_batch)
+        return await awaited(partition.log.without_blocking(read_here)) or await self.read(
+            partition, offset, max_bytes=max_bytes, isolation=isolation, at_least_one_batch=at_least_one_batch
+        )
+
+    def _read_locally(
+        self, partition: Partition, offset: int, max_bytes: int, isolation: IsolationLevel, at_least_one_batch: bool
+    ) -> RemoteRead | None:
+        """Returns None if the records have moved to the object store during a wait for the disk."""
+        if self.covers(partition, offset):
+            return None
+        end_offset = partition.end_offset(isolation)
         local = partition.log.read(
             offset, max_bytes=max_bytes, max_offset=end_offset, at_least_one_batch=at_least_one_batch
         )
@@ -161,9 +174,14 @@ class RemoteReader:
                 break
             start_offset = segment.end_offset
         else:
-            if start_offset < partition.log.log_start_offset:
+            search = partial(partition.log.aborted_transactions, start_offset, end_offset)
+            local = await awaited(partition.log.without_blocking(search))
+            if start_offset >= partition.log.log_start_offset:
+                found += local
+            elif self.covers(partition, start_offset):  # the segment has moved to the object store during the await
+                found += await self._aborted_transactions(partition, self._log_of(partition), start_offset, end_offset)
+            else:
                 raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"offset {start_offset} has just expired")
-            found += partition.log.aborted_transactions(start_offset, end_offset)
         return sorted(found, key=lambda entry: entry.first_offset)
 
     # --- timestamps ----------------------------------------------------------------------------------------------

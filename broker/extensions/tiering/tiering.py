@@ -156,7 +156,7 @@ class Tiering:
                 # does nothing on a follower whose high watermark is still below that offset.
                 partition.delete_below(remote_log.log_start_offset)
                 if self._has_remote_segments and partition.is_leader and partition not in self._tasks:
-                    self._begin(partition)
+                    await self._begin(partition)
             if count % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
 
@@ -189,7 +189,7 @@ class Tiering:
             )
         return not sought
 
-    def _begin(self, partition: Partition) -> None:
+    async def _begin(self, partition: Partition) -> None:
         led = self._led.get(partition)
         if led is None or not led.leadership.is_current:
             led = self._led[partition] = RemoteLogMaintenance(
@@ -201,7 +201,7 @@ class Tiering:
                 clock=self._clock,
                 check_interval_ms=self._config().remote_log_manager_task_interval_ms,
             )
-        if led.next_step() is None:
+        if await led.next_step() is None or partition in self._tasks:
             return
         task = asyncio.get_running_loop().create_task(self._work(led), name=f"copy-{partition}")
         self._tasks[partition] = task
@@ -212,7 +212,7 @@ class Tiering:
         try:
             while True:
                 async with self._limit:
-                    step = led.next_step()
+                    step = await led.next_step()
                     if step is None:
                         break
                     await step()
