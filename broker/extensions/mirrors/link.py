@@ -207,10 +207,10 @@ class Link:
             if self._may_read(mirrored):
                 mirrored.retry_at_s = 0.0
                 try:
-                    self._read(mirrored, metadata)
+                    await self._read(mirrored, metadata)
                 except (KafkaError, StorageError) as error:
                     self._back_off(mirrored, str(error))
-                # Serve other clients in between, because `_read` may read the last batch from the disk.
+                # Serve other clients in between, because `_read` may read the last batch from the page cache.
                 await asyncio.sleep(0)
 
     def _may_read(self, mirrored: MirroredPartition) -> bool:
@@ -222,7 +222,7 @@ class Link:
             and self._states.state_of(mirrored) in READ_STATES
         )
 
-    def _read(self, mirrored: MirroredPartition, metadata: SourceMetadata) -> None:
+    async def _read(self, mirrored: MirroredPartition, metadata: SourceMetadata) -> None:
         """Assign a partition to the thread that fetches from its leader at the source."""
         partition, topic = mirrored.partition, self._states.topic_of(mirrored)
         if topic is None:
@@ -246,6 +246,9 @@ class Link:
         # then use the same leader epochs for other records.
         was_away = mirrored.was_away(self.settings.fetch_wait_max_ms / 1000 + RESTORE_S_MIN)
         must_compare = was_away or self._states.state_of(mirrored) is MirrorState.LOG_TRUNCATION or not is_identified
+        last_checksum = await mirrored.last_checksum() if must_compare else None
+        if not self._may_read(mirrored):
+            return
         is_epoch_wrong = not metadata.has_reliable_epochs and leader.leader_epoch == mirrored.refused_epoch
         position = Position(
             # Fetch by the topic's name at the source, which lacks the prefix that the copy's name can have.
@@ -255,7 +258,7 @@ class Link:
             offset=mirrored.end_offset,
             leader_epoch=-1 if is_epoch_wrong else leader.leader_epoch,
             mirrored_epoch=mirrored.mirrored_epoch,
-            last_checksum=mirrored.last_checksum() if must_compare else None,
+            last_checksum=last_checksum,
             start_time_ms=None if mirrored.end_offset else self.settings.mirror_start_time,
             start_records=None if mirrored.end_offset else self.settings.mirror_start_records,
             copied_end=mirrored.end_offset,
@@ -349,7 +352,7 @@ class Link:
 
     async def _compare_records(self, mirrored: MirroredPartition, differs: Differs, reader: SourceReader) -> None:
         """Compare the records of two last batches whose checksums differ. Resume if they match, else fail the topic."""
-        agree = await in_worker(batches_agree, mirrored.last_batch(), differs.records, mirrored.end_offset)
+        agree = await in_worker(batches_agree, await mirrored.last_batch(), differs.records, mirrored.end_offset)
         # `agree` is None if the batches have no offset in common. Accept that for a compacted topic, because compaction
         # on either side can have removed the common records.
         if not (agree or (agree is None and (mirrored.is_empty or mirrored.partition.log.config.compact))):

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 import msgspec
 
 from millstream.broker.extensions.mirrors.source_reader import Fetched, Position, SourceReader
-from millstream.broker.log import AppendOrigin, Truncation, journal_entries
+from millstream.broker.log import AppendOrigin, Truncation, awaited, journal_entries
 from millstream.broker.metadata import MirrorEvent, MirrorEventKind, MirrorPartition
 from millstream.broker.metadata.mirrors import EVENTS_MAX
 from millstream.broker.partition import MirroredRecords, Partition, PartitionTable, restart_at
@@ -190,17 +190,24 @@ class MirroredPartition:
         is_behind = self._awaited is None and 0 < self.end_offset < fetched.high_watermark
         return config.compact and is_behind and self._away_s > config.delete_retention_ms / 1000
 
-    def last_checksum(self) -> int | None:
+    async def last_checksum(self) -> int | None:
         """The checksum of the last batch.
 
         None if there is none, or if compaction may have changed it on either side."""
-        return None if self.partition.log.config.compact or self.is_empty else read_batch_header(self.last_batch()).crc
+        if self.partition.log.config.compact:
+            return None
+        batch = await self.last_batch()
+        return None if self.is_empty else read_batch_header(batch).crc
 
-    def last_batch(self) -> bytes:
+    async def last_batch(self) -> bytes:
         """The last batch of the copy. Empty if there is none. Raises StorageError."""
+        if not self.is_empty:
+            self._write_out()
+        return await awaited(self.partition.log.without_blocking(self._read_last_batch))
+
+    def _read_last_batch(self) -> bytes:
         if self.is_empty:
             return b""
-        self._write_out()
         return bytes(self.partition.log.read(self.end_offset - 1, max_bytes=1, max_offset=self.end_offset).records)
 
     # --- truncations: they end the leadership, and this node leads again when they are durable --------------------
