@@ -48,7 +48,7 @@ from millstream.broker.log.producer_snapshots import replay_batches
 from millstream.broker.log.producer_state import LateTransaction, ProducerStates
 from millstream.broker.log.reading import ReadResult, TimestampOffset, whole_batches
 from millstream.broker.log.rescue import rescue_segments
-from millstream.broker.log.retention import apply_retention, dated_segment
+from millstream.broker.log.retention import apply_retention, dated_segment, read_retention_timestamps
 from millstream.broker.log.segment import Damage, Segment, offsets_text, verified_batches
 from millstream.broker.log.segment_check import STEP_BYTES, check_segment, is_damaged_at
 from millstream.broker.log.segment_repair import DamageFilling, NewSegment, looks_compacted
@@ -131,6 +131,7 @@ __all__ = [
     "partition_files",
     "read_by_topic_id",
     "read_checkpoint",
+    "read_retention_timestamps",
     "remove_paths",
     "replay_batches",
     "rescue_segments",

@@ -15,7 +15,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
+from functools import partial
 
+from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.compaction import Compaction
 from millstream.broker.log.compaction_rules import MEMORY_BYTES_DEFAULT
 from millstream.broker.log.compaction_trigger import Cleanable, cleanable
@@ -64,6 +66,17 @@ class LogCleaner:
                     log.roll()
                 except StorageError as error:
                     logger.error("cannot begin a new segment of %s: %s", log, error)
+
+    def read_timestamps(self, now_ms: int) -> Steps[None]:
+        """Read the timestamps that decide which logs are due, so that `choose` need not wait for the disk."""
+
+        def read(log: PartitionLog) -> None:
+            if not log.failure:
+                cleanable(log, self._first_dirty_offset(log), now_ms, log.written_end_offset, log.written_end_offset)
+
+        for log in self._compactable(now_ms):
+            yield from log.without_blocking(partial(read, log))
+            yield
 
     def choose(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Cleanable | None:
         """Returns the log with the largest share of uncompacted bytes among those that are due."""

@@ -51,6 +51,19 @@ def apply_retention(
     return expired
 
 
+def read_retention_timestamps(
+    log: PartitionLog, now_ms: int, high_watermark: int, remote_end_offset: int | None, dated: Dated
+) -> None:
+    """Read the timestamps that `apply_retention` needs. The segments keep them in memory.
+
+    Unlike `apply_retention`, this can be abandoned at any read, so it may run in `log.without_blocking`."""
+    if log.failure:
+        return
+    if remote_end_offset is not None:
+        _has_expired_locally(log.active, log.config, now_ms)
+    _expired_count(log, now_ms, high_watermark, remote_end_offset, high_watermark, dated)
+
+
 def dated_segment(timestamp: int, later_timestamps: Iterable[int], dated: Dated) -> int:
     """The time from which the age of a segment counts. `later_timestamps` are those of the segments after it.
 

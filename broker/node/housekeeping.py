@@ -11,6 +11,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
+from functools import partial
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
@@ -25,6 +26,8 @@ from millstream.broker.log import (
     LogManager,
     PartitionLog,
     apply_retention,
+    awaited,
+    read_retention_timestamps,
     remove_paths,
 )
 from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE
@@ -226,7 +229,7 @@ class Housekeeping:
         """Delete expired segments of all partitions."""
         shortened = []
         for count, partition in enumerate(list(self._partitions)):
-            if self._retain(partition):
+            if await self._retain(partition):
                 shortened.append(partition.log)
             if count % LOGS_PER_STEP == LOGS_PER_STEP - 1:
                 await asyncio.sleep(0)
@@ -254,8 +257,22 @@ class Housekeeping:
             await self._sync_now(logs)
             await self._remove_deleted()
 
-    def _retain(self, partition: Partition) -> bool:
+    async def _retain(self, partition: Partition) -> bool:
         """Apply retention to one partition. Returns whether segments were deleted."""
+        if partition.log.failure:
+            return False
+        log, clock, remote_end_offset = partition.log, self._clock, self._remote_end_offset(partition)
+        read = partial(
+            read_retention_timestamps, log, clock.expiry_ms(), partition.high_watermark, remote_end_offset, clock.dated
+        )
+        try:
+            await awaited(log.without_blocking(read))
+            return self._delete_expired(partition)
+        except StorageError as error:
+            logger.error("retention of %s failed; the next check tries again: %s", log, error)
+            return False
+
+    def _delete_expired(self, partition: Partition) -> bool:
         log = partition.log
         if log.failure:
             return False  # the log was deleted in the meantime, and its directory may belong to another log now
@@ -264,18 +281,14 @@ class Housekeeping:
             # a long one would never finish.
             self._postponed_retention = partition
             return False
-        try:
-            deleted = apply_retention(
-                log,
-                self._clock.expiry_ms(),
-                partition.high_watermark,
-                self._remote_end_offset(partition),
-                is_leader=partition.leading is not None,
-                dated=self._clock.dated,
-            )
-        except StorageError as error:
-            logger.error("retention of %s failed; the next check tries again: %s", log, error)
-            return False
+        deleted = apply_retention(
+            log,
+            self._clock.expiry_ms(),
+            partition.high_watermark,
+            self._remote_end_offset(partition),
+            is_leader=partition.leading is not None,
+            dated=self._clock.dated,
+        )
         if deleted:
             partition.readers.offsets_moved()  # followers wait for the new log start offset
             start = log.log_start_offset
@@ -291,6 +304,7 @@ class Housekeeping:
         """Compact all logs that are due, the dirtiest first."""
         async with self._compaction_lock:
             self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE))
+            await self._slices.run(self._cleaner.read_timestamps(self._clock.earliest_ms()))
             # Only synced segments can be compacted.
             await self._sync_now(
                 self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)
@@ -326,7 +340,7 @@ class Housekeeping:
         finally:
             self._compacting = None
         partition, self._postponed_retention = self._postponed_retention, None
-        if partition is not None and self._retain(partition):
+        if partition is not None and await self._retain(partition):
             await self._free_space([partition.log])
         return may_continue
 

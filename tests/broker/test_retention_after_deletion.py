@@ -36,7 +36,7 @@ def test_retention_creates_no_segment_when_the_topic_was_deleted_and_created_aga
             changing_files=lambda: nullcontext(True),
         )
 
-        housekeeping._retain(old)
+        node.metadata.run(housekeeping._retain(old))
 
         logs = [name for name in node.disk.list(new.log.directory) if name.endswith(".log")]
         assert logs == ["00000000000000000000.log"]
