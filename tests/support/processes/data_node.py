@@ -20,6 +20,7 @@ from millstream.broker.durability import Committer, PageCache
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import FetchSessions, WaitingFetches
 from millstream.broker.log import LogConfig, LogManager
+from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta
 from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable
 from millstream.broker.request import Deferred, RequestContext, Session
 from millstream.protocol.messages import REQUESTS
@@ -40,6 +41,8 @@ class DataNode:
         self.services = services_of(metadata)
         logs = LogManager(self.disk, "data/logs")
         logs.load_all()
+        if logs.has_partitions:  # a restart
+            logs.replay([])
         self.end_of_iteration = EndOfIteration(metadata.loop)
         self.committer = Committer(
             Journal.open(self.disk, "data/journal"),
@@ -63,6 +66,9 @@ class DataNode:
         ids = itertools.count(1)
         self.services.fetch_sessions = FetchSessions(10, choose_id=lambda: next(ids))
         self.services.waiting_fetches = WaitingFetches(metadata.loop, self.end_of_iteration, metadata.slices)
+        if logs.has_partitions:
+            everything = MetadataDelta.between(EMPTY_IMAGE, metadata.image)
+            metadata.run(metadata.slices.run(self.partitions.on_metadata_update(everything, metadata.image)))
         metadata.publisher.subscribe(self.partitions.on_metadata_update)
         self.partitions.set_aside_strays(metadata.image)
 
