@@ -20,7 +20,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from millstream.wal.errors import storage_error
-from millstream.wal.filesystem import File, Filesystem
+from millstream.wal.filesystem import BLOCK_BYTES, File, Filesystem
 from millstream.wal.segment_file import FORMAT_VERSION, SegmentFile, encode_segment_header
 
 SEGMENT_SUFFIX = ".wal"
@@ -166,7 +166,9 @@ class JournalDirectory:
             source = self.segment_path(first_sequence) + TEMPORARY_SUFFIX
         file = self.filesystem.open(source, create=True)
         try:
-            file.write_durably([encode_segment_header(first_sequence, version)], 0)
+            # A whole block of a spare is overwritten, for the same reason as in `SegmentFile.write_frame`.
+            header = encode_segment_header(first_sequence, version)
+            file.write_durably([header.ljust(BLOCK_BYTES, b"\0") if file.size() >= BLOCK_BYTES else header], 0)
             path = self.segment_path(first_sequence)
             self.filesystem.rename(source, path)
             self.filesystem.sync_directory(self.path)

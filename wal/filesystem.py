@@ -26,6 +26,9 @@ except ModuleNotFoundError:  # Windows, where only the commands for clients work
 
 Buffer = bytes | bytearray | memoryview
 
+# The usual size of a block of the file system.
+BLOCK_BYTES = 4096
+
 # IOV_MAX: the kernel accepts at most 1024 buffers per call.
 BUFFERS_PER_WRITE_MAX = 1024
 
@@ -146,12 +149,14 @@ class Filesystem(Protocol):
 class OsFile:
     """A file of the operating system."""
 
-    __slots__ = ("_durably_flag", "_fd", "_size")
+    __slots__ = ("_durably_flag", "_fd", "_last_block", "_last_end", "_size")
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
         self._durably_flag = _WRITE_DURABLY_FLAG
         self._size = os.fstat(fd).st_size
+        # The last block of the previous `write_durably`, and the position after it. That is 0 if the block is unknown.
+        self._last_block, self._last_end = b"", 0
 
     def size(self) -> int:
         return self._size
@@ -167,6 +172,19 @@ class OsFile:
         return self._write_all(buffers, self._size)
 
     def write_durably(self, buffers: Sequence[Buffer], position: int) -> int:
+        # To change a part of a block that has left the page cache, the system would read it first, behind the reads of
+        # consumers. So a write repeats the start of its block if that is known. The disk gets whole blocks anyway.
+        repeated = position % BLOCK_BYTES if self._last_end - BLOCK_BYTES < position < self._last_end else 0
+        if repeated:
+            buffers = [self._last_block[:repeated], *buffers]
+        self._last_end = 0
+        total = self._write_and_sync(buffers, position - repeated)
+        end = position - repeated + total
+        if total >= BLOCK_BYTES and not end % BLOCK_BYTES:
+            self._last_block, self._last_end = _last_block(buffers), end
+        return total - repeated
+
+    def _write_and_sync(self, buffers: Sequence[Buffer], position: int) -> int:
         if not self._durably_flag or len(buffers) > BUFFERS_PER_WRITE_MAX:
             total = self._write_all(buffers, position)
             sync_data(self._fd)
@@ -178,7 +196,7 @@ class OsFile:
             if error.errno not in _FLAG_UNKNOWN:
                 raise
             self._durably_flag = 0
-            return self.write_durably(buffers, position)
+            return self._write_and_sync(buffers, position)
         if done < total:
             self._write_rest(buffers, position, done, total)
             sync_data(self._fd)
@@ -215,6 +233,7 @@ class OsFile:
         return b"".join(parts)
 
     def pwrite(self, data: Buffer, position: int) -> None:
+        self._last_end = 0
         view = memoryview(data)
         done = 0
         while done < len(view):
@@ -222,6 +241,7 @@ class OsFile:
         self._size = max(self._size, position + len(view))
 
     def truncate(self, size: int) -> None:
+        self._last_end = 0
         os.ftruncate(self._fd, size)
         self._size = size
 
@@ -235,6 +255,15 @@ class OsFile:
         if self._fd >= 0:
             os.close(self._fd)
             self._fd = -1
+
+
+def _last_block(buffers: Sequence[Buffer]) -> bytes:
+    block = b""
+    for buffer in reversed(buffers):
+        block = b"".join((buffer[len(block) - BLOCK_BYTES :], block))
+        if len(block) == BLOCK_BYTES:
+            break
+    return block
 
 
 class OsFilesystem:

@@ -30,7 +30,7 @@ from millstream.wal.entry_format import (
     round_up_to_sector,
 )
 from millstream.wal.errors import CorruptionError
-from millstream.wal.filesystem import File
+from millstream.wal.filesystem import BLOCK_BYTES, File
 
 SEGMENT_MAGIC = b"MSJOURNL"
 FORMAT_VERSION = 1
@@ -44,8 +44,6 @@ _CHECKED = struct.Struct(">IQ")
 
 # Segments are read in blocks of this size. A larger frame is read as a whole.
 _READ_BYTES = 1 << 20
-# The usual size of a block of the file system.
-_BLOCK_BYTES = 4096
 
 
 def encode_segment_header(first_sequence: int, version: int = FORMAT_VERSION) -> bytes:
@@ -110,9 +108,9 @@ class SegmentFile:
     def write_frame(self, frame: Frame) -> None:
         """Write a frame durably. Raises OSError, after which the segment must not be written again."""
         buffers, end = frame.buffers, self.position + frame.size_bytes
-        rest = -end % _BLOCK_BYTES
-        if rest and frame.size_bytes + rest >= _BLOCK_BYTES and end + rest <= self._allocated_bytes:
-            # Fill a newly begun block with zeros. For a part of a block that is not cached, the system would first read
+        rest = -end % BLOCK_BYTES
+        if rest and end + rest <= self._allocated_bytes:
+            # Fill the last block with zeros. For a part of a block that is not cached, the system would first read
             # the old content, and the commit would wait behind the reads of consumers.
             buffers = [*buffers, bytes(rest)]
         self._file.write_durably(buffers, self.position)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+import resource
 import subprocess
 import sys
 import textwrap
@@ -9,9 +11,10 @@ from pathlib import Path
 
 import pytest
 from simulation import SimulatedFilesystem
+from support.log.cold_files import evict
 
-from millstream.wal import Filesystem, OsFilesystem
-from millstream.wal.filesystem import BUFFERS_PER_WRITE_MAX
+from millstream.wal import Filesystem, Journal, JournalLimits, OsFilesystem
+from millstream.wal.filesystem import BLOCK_BYTES, BUFFERS_PER_WRITE_MAX
 
 
 @pytest.fixture(params=["real", "simulated"])
@@ -53,6 +56,45 @@ def test_writes_are_complete_when_there_are_more_buffers_than_iov_max(root_direc
     assert file.append(buffers) == 5 * len(buffers)
     assert file.write_durably(buffers, 5) == 5 * len(buffers)
     assert file.pread(1 << 20, 0) == b"00000" + b"".join(buffers)
+
+
+def test_writes_change_only_their_own_bytes_when_they_share_blocks(root_directory: tuple[Filesystem, str]) -> None:
+    filesystem, root = root_directory
+    file, expected, rng = filesystem.open(f"{root}/file", create=True), bytearray(), random.Random(1)
+    for _ in range(300):
+        position = rng.randint(max(0, len(expected) - BLOCK_BYTES - 100), len(expected))
+        data = rng.randbytes(-position % BLOCK_BYTES + rng.choice([0, 0, 7, BLOCK_BYTES]))
+        match rng.randrange(6):
+            case 0:
+                file.pwrite(data, position)
+            case 1:
+                file.truncate(position)
+                del expected[position:]
+                file.append([data])
+            case _:
+                cut = rng.randint(0, len(data))
+                assert file.write_durably([data[:cut], memoryview(data)[cut:], b""], position) == len(data)
+        expected[position : position + len(data)] = data
+        assert file.pread(file.size(), 0) == expected
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux counts the disk reads of a thread")
+def test_commits_read_nothing_when_the_journal_leaves_the_page_cache(tmp_path: Path) -> None:
+    limits = JournalLimits(commit_bytes_max=1 << 16, commit_entries_max=9, segment_bytes=1 << 18, spare_segments_max=1)
+    journal = Journal.open(OsFilesystem(), str(tmp_path), limits)
+    journal.enqueue(1, [bytes(100_000)])
+    journal.commit()
+    while journal.wants_spare:
+        journal.prepare()
+    reading_commits = 0
+    for _ in range(20):
+        evict(str(tmp_path))
+        journal.enqueue(1, [bytes(1000)])
+        before = resource.getrusage(resource.RUSAGE_THREAD).ru_inblock
+        journal.commit()
+        reading_commits += resource.getrusage(resource.RUSAGE_THREAD).ru_inblock > before
+    journal.close()
+    assert reading_commits < 5, "a few may read the file system's own data, or code"
 
 
 def test_write_durably_writes_at_the_given_position(root_directory: tuple[Filesystem, str]) -> None:
