@@ -74,7 +74,7 @@ class PartitionServices:
         self.table.on_opened(self._directory_sync.add)
         self._truncation_queue = TruncationQueue(core.platform.filesystem, loop=loop)
         self.table.truncate_with(self._truncation_queue.add)
-        self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, loop=loop)
+        self.large_batches = LargeBatches(self._directory_sync, clock=core.clock, slices=core.slices, loop=loop)
         self.log_checks = LogChecks(
             config=dynamic_config.current,
             connect=metadata.connection_to,

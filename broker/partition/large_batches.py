@@ -1,7 +1,13 @@
 """Produced batches that would delay other clients if the event loop appended them at once.
 
-A large batch is validated on a worker thread, one at a time and in order. The first batches of a new log wait until its
-directory is synced.
+| batch | is appended |
+|---|---|
+| a large one | after a worker thread has validated it |
+| the rest of a request with very many batches | in slices |
+| one of the first of a new log | when its directory is synced |
+
+Small batches never go to a thread, which would cost many times as much as their append. Producers that are behind send
+longer requests, so they would then never catch up.
 """
 
 from __future__ import annotations
@@ -14,11 +20,13 @@ from functools import partial
 from typing import NamedTuple
 
 from millstream.broker.event_loop.background import Drainer, in_worker
+from millstream.broker.event_loop.slices import Slices, Steps
 from millstream.broker.log import AppendOrigin, AppendResult, limits_of, validate
 from millstream.broker.partition.log_directory_sync import LogDirectorySync
 from millstream.broker.partition.partition import Partition
 from millstream.broker.platform.clock import Clock
 from millstream.protocol.errors import ErrorCode, KafkaError
+from millstream.protocol.records import BatchTooLarge
 
 logger = logging.getLogger(__name__)
 
@@ -35,16 +43,20 @@ class _Waiting(NamedTuple):
     records: bytes | memoryview
     required_acks: int
     on_appended: OnAppended
+    is_large: bool
 
 
 class LargeBatches:
-    """The queue of large batches, and of the first batches of new logs.
+    """The queue of these batches. They are appended in order.
 
     Call `append` and `stop` on the event loop's thread."""
 
-    def __init__(self, directory_sync: LogDirectorySync, *, clock: Clock, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(
+        self, directory_sync: LogDirectorySync, *, clock: Clock, slices: Slices, loop: asyncio.AbstractEventLoop
+    ) -> None:
         self._directory_sync = directory_sync
         self._clock = clock
+        self._slices = slices
         self._waiting: deque[_Waiting] = deque()
         self._waiting_bytes = 0
         self._drainer = Drainer("large-batches", self._drain, loop=loop)
@@ -55,9 +67,15 @@ class LargeBatches:
         return bool(log.new_files.paths) and self._directory_sync.is_pending(log)
 
     def append(
-        self, partition: Partition, records: bytes | memoryview, *, required_acks: int, on_appended: OnAppended
+        self,
+        partition: Partition,
+        records: bytes | memoryview,
+        *,
+        required_acks: int,
+        on_appended: OnAppended,
+        is_large: bool,
     ) -> None:
-        """Append a client's batch as soon as it is validated.
+        """Append a client's batch as soon as it is validated. `is_large`: it has already raised BatchTooLarge.
 
         Raises KafkaError if the partition accepts none now, or if too many bytes are waiting."""
         try:
@@ -68,7 +86,7 @@ class LargeBatches:
             partition.log.batch_refused(records)
             raise
         self._waiting_bytes += len(records)
-        waiting = _Waiting(partition, records, required_acks, on_appended)
+        waiting = _Waiting(partition, records, required_acks, on_appended, is_large)
         if self.must_append(partition):
             self._directory_sync.when_synced(partition.log, partial(self._begin, waiting))
         else:
@@ -84,15 +102,35 @@ class LargeBatches:
 
     async def _drain(self) -> None:
         while self._waiting:
-            waiting = self._waiting.popleft()
-            outcome = await self._append(waiting)
-            self._waiting_bytes -= len(waiting.records)
-            if isinstance(outcome, KafkaError):
-                waiting.partition.log.batch_refused(waiting.records)
-            waiting.on_appended(outcome)
+            if self._waiting[0].is_large:
+                self._finish(await self._append_large(self._waiting[0]))
+            else:
+                await self._slices.run(self._append_small())
 
-    async def _append(self, waiting: _Waiting) -> AppendResult | KafkaError:
-        partition, records, required_acks, _ = waiting
+    def _finish(self, outcome: AppendResult | KafkaError) -> None:
+        waiting = self._waiting.popleft()
+        self._waiting_bytes -= len(waiting.records)
+        if isinstance(outcome, KafkaError):
+            waiting.partition.log.batch_refused(waiting.records)
+        waiting.on_appended(outcome)
+
+    def _append_small(self) -> Steps[None]:
+        """Append the waiting batches up to the first large one."""
+        while self._waiting and not self._waiting[0].is_large:
+            partition, records, required_acks, *_ = waiting = self._waiting[0]
+            outcome: AppendResult | KafkaError
+            try:
+                outcome = partition.append(records, now_ms=self._clock.now_ms(), required_acks=required_acks)
+            except BatchTooLarge:
+                self._waiting[0] = waiting._replace(is_large=True)
+                return
+            except Exception as error:  # noqa: BLE001 - a failure must not block the batches behind it
+                outcome = _refusal(waiting, error)
+            self._finish(outcome)
+            yield
+
+    async def _append_large(self, waiting: _Waiting) -> AppendResult | KafkaError:
+        partition, records, required_acks, *_ = waiting
         now_ms = self._clock.now_ms()
         config = partition.log.config
         # The size of a message set in an old format is checked after its conversion.
@@ -100,8 +138,13 @@ class LargeBatches:
         try:
             validated = await in_worker(validate, records, config, AppendOrigin.CLIENT, now_ms, limits)
             return partition.append(records, now_ms=now_ms, required_acks=required_acks, validated=validated)
-        except KafkaError as error:
-            return error
-        except Exception:  # a failed validation must not block the batches behind it
-            logger.exception("internal error while validating a batch of %d bytes for %s", len(records), partition)
-            return KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)
+        except Exception as error:  # noqa: BLE001 - as above
+            return _refusal(waiting, error)
+
+
+def _refusal(waiting: _Waiting, error: Exception) -> KafkaError:
+    if isinstance(error, KafkaError):
+        return error
+    size_bytes, partition = len(waiting.records), waiting.partition
+    logger.error("internal error while validating a batch of %d bytes for %s", size_bytes, partition, exc_info=error)
+    return KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR)

@@ -186,6 +186,7 @@ class DeadLetterQueues:
                 partition,
                 batch,
                 required_acks=ACKS_ALL,
+                is_large=True,
                 on_appended=lambda outcome: None if appended.done() else appended.set_result(outcome),
             )
             outcome = await appended

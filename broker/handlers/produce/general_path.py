@@ -6,7 +6,7 @@ It also checks permissions, creates missing topics, and has transactions verifie
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any
@@ -122,7 +122,8 @@ def _begin(
             return _create_then_produce(services, context, request, denied, missing)
     if sum([len(topic.partition_data) for topic in request.topic_data]) > PARTITIONS_AT_ONCE:
         return _produce_in_slices(services, context, request, denied)
-    pending = finish(_produce(services, context, request, denied))
+    began_ms = services.clock.now_ms()
+    pending = finish(_produce(services, context, request, denied, lambda: began_ms))
     return pending.answer if not pending.unappended else pending.appended()
 
 
@@ -133,7 +134,7 @@ async def _produce_in_slices(
     denied: Denied,
     refused: Refused | None = None,
 ) -> Deferred:
-    pending = await services.slices.run(_produce(services, context, request, denied, refused))
+    pending = await services.slices.run(_produce(services, context, request, denied, services.clock.now_ms, refused))
     return await pending.appended()
 
 
@@ -205,18 +206,19 @@ def _produce(
     context: RequestContext,
     request: ProduceRequest,
     denied: Denied,
+    began_ms: Callable[[], int],
     refused: Refused | None = None,
 ) -> Steps[GeneralProduce]:
     """Append the batches of the request, one partition in each step.
 
+    `began_ms` returns since when the request has kept the event loop from others. In slices, only one step counts.
     `refused`: partitions of transactions that their coordinator does not know."""
     pending = GeneralProduce(services, context, request, refused or {})
-    now_ms = services.clock.now_ms()
     for topic in request.topic_data:
         topic_response = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id)
         pending.response.responses.append(topic_response)
         for data in topic.partition_data:
-            topic_response.partition_responses.append(pending.append_partition(topic, data, now_ms))
+            topic_response.partition_responses.append(pending.append_partition(topic, data, began_ms()))
             yield
     for topic, error in denied:
         topic_response = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id)

@@ -92,12 +92,12 @@ class PendingProduce:
 
         Returns None if the batch would block the event loop for too long. `LargeBatches` then appends it later."""
         check_records(self.version, records, has_transactional_id=self.has_transactional_id)
-        large_batches = self.services.large_batches
+        large_batches, is_large = self.services.large_batches, False
         if self.services.clock.now_ms() <= now_ms + LOOP_MS_MAX and not large_batches.must_append(partition):
             try:
                 result = partition.append(records, now_ms=now_ms, required_acks=self.acks)
             except BatchTooLarge:
-                pass
+                is_large = True
             else:
                 role = partition.leading
                 assert role is not None, "only a leader appends"
@@ -107,7 +107,7 @@ class PendingProduce:
                     self.promises.append(role.promise)
                 return result
         on_appended = partial(self._appended_later, len(self.promises), partition)
-        large_batches.append(partition, records, required_acks=self.acks, on_appended=on_appended)
+        large_batches.append(partition, records, required_acks=self.acks, on_appended=on_appended, is_large=is_large)
         self.promises.append(NO_PROMISE)
         self.outstanding += 1
         self.unappended += 1

@@ -60,7 +60,10 @@ class DataNode:
         )
         self.services.partitions = self.partitions
         self.services.large_batches = LargeBatches(
-            LogDirectorySync(self.disk, loop=metadata.loop), clock=self.services.clock, loop=metadata.loop
+            LogDirectorySync(self.disk, loop=metadata.loop),
+            clock=self.services.clock,
+            slices=metadata.slices,
+            loop=metadata.loop,
         )
         self.services.logs = logs
         ids = itertools.count(1)

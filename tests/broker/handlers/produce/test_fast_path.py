@@ -338,22 +338,40 @@ def test_large_batch_is_refused_when_its_partition_changes_while_it_is_checked(
         assert broker.partitions["orders"].log.log_end_offset == 0
 
 
+class PassingClock(StoppedClock):
+    """Advances by 4 ms at each call."""
+
+    calls = 0
+
+    def now_ms(self) -> int:
+        self.calls += 1
+        return NOW_MS + 4 * self.calls
+
+
 def test_request_is_appended_in_steps_when_it_blocks_the_event_loop_too_long() -> None:
-    class PassingClock(StoppedClock):
-        """Advances by 4 ms at each call."""
-
-        calls = 0
-
-        def now_ms(self) -> int:
-            self.calls += 1
-            return NOW_MS + 4 * self.calls
-
     for fast in (True, False):
         with running_broker(fast=fast) as broker:
             broker.node.services.clock = PassingClock()
             many = request(*[("orders", [(0, batch(b"%d" % number))]) for number in range(40)])
             assert answer_of(broker.call(many, 9), 9) == [(ErrorCode.NONE, number) for number in range(40)]
             assert [record.value for record in records_of(broker.stored()["orders"])] == [b"%d" % n for n in range(40)]
+
+
+@pytest.mark.parametrize("count", [400, 600])
+def test_small_batches_of_a_long_request_need_no_worker_thread(broker: Broker, count: int) -> None:
+    broker.node.services.clock = PassingClock()
+    with ThreadPoolExecutor() as ended:
+        broker.loop.set_default_executor(ended)
+    many = request(("orders", [(0, batch(b"x"))] * count))
+    assert answer_of(broker.call(many, 9), 9) == [(ErrorCode.NONE, number) for number in range(count)]
+
+
+def test_large_and_invalid_batches_keep_their_places_in_the_rest_of_a_long_request(broker: Broker) -> None:
+    broker.node.services.clock = PassingClock()
+    small = batch(b"x")
+    mixed = request(("orders", [(0, each) for each in [*[small] * 20, LARGE, small[:-1] + b"?", small]]))
+    expected = [(ErrorCode.NONE, 20), (ErrorCode.CORRUPT_MESSAGE, -1), (ErrorCode.NONE, 5020)]
+    assert answer_of(broker.call(mixed, 9), 9)[20:] == expected
 
 
 def three_topics() -> ProduceRequest:
