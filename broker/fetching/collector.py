@@ -8,7 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol, cast
+from typing import Protocol, TypeVar, cast
 
 from millstream.broker.event_loop.background import in_worker
 from millstream.broker.event_loop.slices import Steps
@@ -22,6 +22,8 @@ from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import AbortedTransaction, FetchPartition, PartitionData
 from millstream.protocol.records import convert_down, iterate_batches
 from millstream.wal import StorageError
+
+T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
@@ -51,16 +53,11 @@ AT_LEAST_ONE_BATCH_MIN_VERSION = 3
 # KIP-392: from this version on, a consumer may read from a follower and may be redirected to one.
 FOLLOWER_READS_MIN_VERSION = 11
 
-# The fetches that one group commit wakes share at most this many reads, each of at most this size.
-SHARED_READS_MAX = 256
-SHARED_BYTES_MAX = 64 * 1024
-
 # Records, their aborted transactions, and the offset of the next read.
 _Records = tuple[bytes | memoryview, list[AbortedTransaction] | None, int]
-# By partition, fetch offset, and whether the consumer reads only committed records. Each has all readable records.
-SharedReads = dict[tuple[Partition, int, bool], _Records]
-# (partition, fetch offset) -> the node id of a replica to read from instead, or -1.
-ChooseReplica = Callable[[Partition, int], int]
+# (partition, fetch offset) -> the node id of a replica to read from instead. -1 if one may qualify as it
+# progresses, about which nobody is notified. None if none can until the partition or the choice itself changes.
+ChooseReplica = Callable[[Partition, int], int | None]
 
 
 @dataclass(slots=True)
@@ -106,7 +103,6 @@ class Collector:
         self.limits = limits
         self.must_answer = limits.max_wait_ms <= 0 or not session.targets
         self.has_errors = False
-        self.shared_reads: SharedReads | None = None
         self._consumer = consumer
         self._choose_replica = choose_replica
         self._remote_records = remote_records
@@ -123,7 +119,7 @@ class Collector:
         limits, session = self.limits, self.session
         self._size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
         found: Found = {}
-        view = limits.version, self._is_committed, self._choose_replica is None, self._consumer.permissions()
+        view = limits.version, self._is_committed, self._choose_replica, self._consumer.permissions()
         for target in session.to_read(view):
             try:
                 data = self._read_one(target)
@@ -193,40 +189,46 @@ class Collector:
             raise KafkaError(error)
         target.watch(partition)
         log, offset, high_watermark = partition.log, request.fetch_offset, partition.high_watermark
+        if log.producer_snapshots.states is None:  # the first use of the log reads its producers
+            self._attempt(partition, partial(log.last_stable_offset, high_watermark))
+        last_stable_offset, log_start_offset = log.last_stable_offset(high_watermark), partition.log_start_offset
+        end_offset = last_stable_offset if self._is_committed else high_watermark
+        divergence = diverging_epoch(partition, request.last_fetched_epoch, offset)
+        is_quiet = end_offset <= offset <= high_watermark and offset >= log.log_start_offset and divergence.epoch == -1
+        replica = -1
+        if self._choose_replica is not None and (chosen := self._choose_replica(partition, offset)) is not None:
+            replica, is_quiet = chosen, False
+        is_counted = limits.min_bytes > 1
+        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset, False) if is_counted else None
+        if is_quiet and target.sent_offsets == (high_watermark, last_stable_offset, log_start_offset):
+            self.session.became_quiet(target, None)
+            return None
         data = PartitionData(
             partition_index=request.partition,
             high_watermark=high_watermark,
-            last_stable_offset=log.last_stable_offset(high_watermark),
-            log_start_offset=partition.log_start_offset,
-            diverging_epoch=diverging_epoch(partition, request.last_fetched_epoch, offset),
+            last_stable_offset=last_stable_offset,
+            log_start_offset=log_start_offset,
+            diverging_epoch=divergence,
             aborted_transactions=[] if self._is_committed else None,
+            preferred_read_replica=replica,
             records=b"",
         )
-        end_offset = data.last_stable_offset if self._is_committed else high_watermark
-        may_be_quiet = True
-        if self._choose_replica is not None:
-            data.preferred_read_replica = self._choose_replica(partition, offset)
-            # The choice depends on the progress of followers, about which nobody is notified.
-            may_be_quiet = partition.leading is None or not partition.leading.followers
-        if data.diverging_epoch.epoch != -1:
+        if is_quiet:
+            self.session.became_quiet(target, data)
+            return None
+        if divergence.epoch != -1:
             # Report the divergence without reading. The fetch offset may be beyond the log end, and
             # OFFSET_OUT_OF_RANGE would make the consumer reset its position.
             return data
-        is_quiet = may_be_quiet and end_offset <= offset <= high_watermark and offset >= log.log_start_offset
-        is_full = False
-        if is_quiet:
-            self.session.became_quiet(target, data)
-        elif offset < log.log_start_offset and self._remote_records and self._remote_records.covers(partition, offset):
+        if offset < log.log_start_offset and self._remote_records and self._remote_records.covers(partition, offset):
             self._remote_reads.append(RemoteRead(partition, request, data))
-        else:
-            is_full = self._add_records(data, partition, request, end_offset)
-        is_counted = limits.min_bytes > 1
-        target.counted = Counted(partition.committed_bytes, high_watermark, end_offset, is_full) if is_counted else None
-        return None if is_quiet else data
+        elif self._add_records(data, partition, request, end_offset) and target.counted is not None:
+            target.counted = target.counted._replace(is_full=True)
+        return data
 
     def _add_records(self, data: PartitionData, partition: Partition, request: FetchPartition, end_offset: int) -> bool:
         """Returns whether the partition has more records below `end_offset` than this response can take."""
-        limits, offset, shared = self.limits, request.fetch_offset, self.shared_reads
+        limits, offset, log = self.limits, request.fetch_offset, partition.log
         remaining = limits.max_bytes - self._size_bytes
         max_bytes = request.partition_max_bytes if request.partition_max_bytes < remaining else max(0, remaining)
         at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
@@ -234,28 +236,29 @@ class Collector:
             max_bytes, at_least_one = 0, False
         if self._copied_bytes >= COPIED_BYTES_MAX and limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION:
             max_bytes, self.must_answer = 0, True
-        if max_bytes <= 0 and not at_least_one and partition.log.log_start_offset <= offset < end_offset:
+        if max_bytes <= 0 and not at_least_one and log.log_start_offset <= offset < end_offset:
             return True
-        read = None if shared is None else shared.get((partition, offset, self._is_committed))
-        if read is None or len(read[0]) > max_bytes:
-            if partition.log.is_recent(offset):
-                read = self._records(partition, offset, end_offset, max_bytes, at_least_one)
-            else:
-                self._cold = self._cold or ColdRead()
-                read_old = partial(self._records, partition, offset, end_offset, max_bytes, at_least_one)
-                read = self._cold.attempt(partition.log.disk, read_old)
-            if shared is not None and read[2] >= end_offset:
-                _share(shared, (partition, offset, self._is_committed), read)
-        data.records, data.aborted_transactions, next_offset = read
-        size = len(data.records)
-        if type(read[0]) in (bytes, memoryview):
+        records: bytes | memoryview | None = log.read_newest(offset, end_offset, max_bytes)
+        if records is None:
+            read = partial(self._read_segments, partition, offset, end_offset, max_bytes, at_least_one)
+            records, data.aborted_transactions, next_offset = self._attempt(partition, read)
+        else:
+            next_offset = end_offset
+            if self._is_committed:
+                data.aborted_transactions = _aborted(partition, offset, end_offset)
+        data.records, size = records, len(records)
+        if type(records) in (bytes, memoryview):
             self._copied_bytes += size
         is_full = next_offset < end_offset and size + self._size_bytes > 0
         # Kafka would fill the limit with a part of the next batch, and count that for `min_bytes`.
         self._missing_bytes -= max(size, max_bytes) if is_full else size
         return is_full
 
-    def _records(
+    def _attempt(self, partition: Partition, read: Callable[[], T]) -> T:
+        self._cold = self._cold or ColdRead()
+        return self._cold.attempt(partition.log.disk, read)
+
+    def _read_segments(
         self, partition: Partition, offset: int, end_offset: int, max_bytes: int, at_least_one_batch: bool
     ) -> _Records:
         if self.limits.version < RECORD_BATCH_MIN_VERSION:
@@ -269,11 +272,7 @@ class Collector:
         records = read.records if read.stored is None else cast("memoryview", read.stored)
         if not self._is_committed:
             return records, None, read.end_offset
-        aborted = partition.log.aborted_transactions(offset, read.end_offset) if records else ()
-        if not aborted:
-            return records, [], read.end_offset
-        listed = [AbortedTransaction(producer_id=each.producer_id, first_offset=each.first_offset) for each in aborted]
-        return records, listed, read.end_offset
+        return records, _aborted(partition, offset, read.end_offset) if records else [], read.end_offset
 
     def _read_remote(self) -> Steps[None]:
         """Add the records that are only in object storage."""
@@ -328,6 +327,8 @@ class Collector:
         data.records = bytes(converted)
 
 
-def _share(shared: SharedReads, key: tuple[Partition, int, bool], read: _Records) -> None:
-    if len(read[0]) < SHARED_BYTES_MAX and len(shared) < SHARED_READS_MAX:
-        shared[key] = read
+def _aborted(partition: Partition, offset: int, end_offset: int) -> list[AbortedTransaction]:
+    aborted = partition.log.aborted_transactions(offset, end_offset)
+    if not aborted:
+        return []
+    return [AbortedTransaction(producer_id=each.producer_id, first_offset=each.first_offset) for each in aborted]

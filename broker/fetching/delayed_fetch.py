@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.event_loop.slices import Slices, Steps
-from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector, SharedReads
+from millstream.broker.fetching.collector import RECORD_BATCH_MIN_VERSION, Collector
 from millstream.broker.fetching.session import FetchTarget
 from millstream.broker.request import CloseConnection, Deferred
 
@@ -44,10 +44,8 @@ class WaitingFetches:
 
     def _resume(self) -> None:
         woken, self._woken = self._woken, []
-        # No partition changes during this loop, so consumers at the same offset can share a read.
-        shared: SharedReads | None = {} if len(woken) > 1 else None
         for wait in woken:
-            wait.resume(shared)
+            wait.resume()
 
 
 class FetchWait(Deferred):
@@ -91,15 +89,12 @@ class FetchWait(Deferred):
         self._collector.must_answer = True
         if not self._is_woken:
             self._is_woken = True
-            self.resume(None)
+            self.resume()
 
-    def resume(self, shared: SharedReads | None) -> None:
+    def resume(self) -> None:
         if self.resolved:
             return
-        collector = self._collector
-        collector.shared_reads = shared
-        result = first_steps(self._answer_or_close(), collector.limits.version)
-        collector.shared_reads = None
+        result = first_steps(self._answer_or_close(), self._collector.limits.version)
         if not isinstance(result, GeneratorType):
             self._has_read(result)
             return
@@ -122,7 +117,7 @@ class FetchWait(Deferred):
         if response is not None:
             self._end(response)
         elif self._collector.must_answer:
-            self.resume(None)
+            self.resume()
         else:
             self._is_woken = False
             self._check_missed_news()

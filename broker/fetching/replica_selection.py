@@ -7,6 +7,7 @@ consumers read from the leader.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.fetching.collector import ChooseReplica
@@ -22,20 +23,26 @@ def replica_selector(
     """Returns the function that chooses a replica for a consumer in `rack`. None if it should read from the leader."""
     if not rack or config.replica_selector_class != RACK_AWARE_SELECTOR or config.broker_rack == rack:
         return None
+    return _InRack(
+        frozenset(node_id for node_id, broker in brokers.items() if broker.is_active and broker.rack == rack)
+    )
 
-    def choose(partition: Partition, fetch_offset: int) -> int:
+
+@dataclass(frozen=True, slots=True)
+class _InRack:
+    """Compared by value, so that a session reads its quiet partitions again only if the rack has other brokers."""
+
+    node_ids: frozenset[int]
+
+    def __call__(self, partition: Partition, fetch_offset: int) -> int | None:
         role = partition.leading
-        if role is None:
-            return -1
+        if role is None or self.node_ids.isdisjoint(role.followers):
+            return None
         closest = [
             (follower.end_offset, node_id)
             for node_id, follower in role.followers.items()
             if node_id in role.isr
-            and (broker := brokers.get(node_id)) is not None
-            and broker.is_active
-            and broker.rack == rack
+            and node_id in self.node_ids
             and follower.log_start_offset <= fetch_offset <= follower.end_offset
         ]
         return max(closest, default=(-1, -1))[1]
-
-    return choose

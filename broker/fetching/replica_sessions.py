@@ -22,7 +22,7 @@ from typing import Protocol
 
 from millstream.broker.fetching.news import News
 from millstream.broker.fetching.replica_loads import ReplicaLoads
-from millstream.broker.log import ColdRead, NotCached, ReadResult
+from millstream.broker.log import ColdRead, NotCached
 from millstream.broker.partition import Partition
 from millstream.broker.partition.truncation import diverging_epoch, replica_divergence
 from millstream.broker.request import Deferred
@@ -134,7 +134,7 @@ class ReplicaTarget:
             data.high_watermark = partition.high_watermark
             data.diverging_epoch = replica_divergence(partition, request.last_fetched_epoch, request.fetch_offset)
             if data.diverging_epoch.end_offset == -1:
-                data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch).records
+                data.records = self._read_log(min(max_bytes, request.partition_max_bytes), at_least_one_batch)
         except KafkaError as failure:
             data.error_code = failure.code
             if failure.code is ErrorCode.OFFSET_OUT_OF_RANGE and _is_tiered(partition, request.fetch_offset):
@@ -146,16 +146,18 @@ class ReplicaTarget:
         self.sent_offsets = (data.high_watermark, data.log_start_offset)
         return data
 
-    def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> ReadResult:
+    def _read_log(self, max_bytes: int, at_least_one_batch: bool) -> bytes | memoryview:
         log, offset, read = self.partition.log, self.request.fetch_offset, self.partition.read_as_replica
-        if log.is_recent(offset):
-            return read(offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch)
+        end_offset = log.journalled_end_offset
+        newest = b"" if offset == end_offset else log.read_newest(offset, end_offset, max_bytes)
+        if newest is not None:
+            return newest
         cold = self.cold = self.cold or ColdRead()
         found = cold.attempt(
             log.disk, partial(read, offset, max_bytes=max_bytes, at_least_one_batch=at_least_one_batch)
         )
         self.cold = None
-        return found
+        return found.records
 
 
 def _is_tiered(partition: Partition, offset: int) -> bool:

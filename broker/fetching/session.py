@@ -179,10 +179,10 @@ class FetchSession:
     def _news_in_order(self) -> list[FetchTarget]:
         return sorted(self.news, key=_rank)
 
-    def became_quiet(self, target: FetchTarget, data: PartitionData) -> None:
-        """Stop reading a partition until it changes. `data` is its result until then."""
+    def became_quiet(self, target: FetchTarget, data: PartitionData | None) -> None:
+        """Stop reading a partition until it changes. `data` is its result until then, unless the client knows it."""
         del self.news[target]
-        if target.sent_offsets != (data.high_watermark, data.last_stable_offset, data.log_start_offset):
+        if data is not None:
             self._unsent[target] = data
         elif self._unsent:
             self._unsent.pop(target, None)

@@ -153,6 +153,8 @@ def _answer(
         raise KafkaError(ErrorCode.UNSUPPORTED_VERSION, f"v{version} does not support timestamp {requested.timestamp}")
     if isolation is not None and requested.timestamp != EARLIEST and not partition.has_committed_own_epoch:
         raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
+    if isolation is IsolationLevel.READ_COMMITTED:  # the first use of the log reads its producers
+        cold.attempt(partition.log.disk, partial(partition.end_offset, isolation))
     if version == 0:
         answer.old_style_offsets = cold.attempt(partition.log.disk, partial(_old_style, partition, requested))
         return

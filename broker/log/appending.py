@@ -393,14 +393,17 @@ class LogAppender:
             pending = self._pending
             # Join the buffers into one if they are small on average. Count buffers or batches, whichever are fewer: a
             # large batch has two buffers, and a follower keeps many batches in one buffer.
-            count = min(len(pending), len(self._pending_batches))
+            count = min(len(pending), len(self._pending_batches)) if len(pending) > 1 else 1
             if count > 1 and sum(map(len, pending)) <= COPIED_BYTES_MAX * count:
                 # One copy here saves two gathering writes: one to the segment and one to the journal.
                 pending = [b"".join(pending)]
-            active.append(pending, self._pending_batches, self._config.index_interval_bytes)
+            size_bytes = active.append(pending, self._pending_batches, self._config.index_interval_bytes)
         except StorageError as error:
             self._drop_unjournalled(error)
             raise
+        newest = self._segments.newest_writes
+        if newest.wanted_bytes:
+            newest.add(self.written_end_offset, self.log_end_offset, pending, size_bytes)
         self._written += pending
         self._pending = []
         self._pending_batches.clear()

@@ -236,7 +236,7 @@ class Compaction:
             if group.changed:
                 self._swap(group)
         self._discard(log.disk)
-        log.segments.read_positions.clear()
+        log.segments.forget_reads()
         self.result.swapped = True
         logger.info(
             "%s: compacted up to offset %d, %d bytes to %d",

@@ -75,6 +75,7 @@ class LogCleaner:
                 cleanable(log, self._first_dirty_offset(log), now_ms, log.written_end_offset, log.written_end_offset)
 
         for log in self._compactable(now_ms):
+            yield from log.load_producers()
             yield from log.without_blocking(partial(read, log))
             yield
 

@@ -26,6 +26,7 @@ from millstream.broker.log.disk import OPEN_FILES_DEFAULT, Disk
 from millstream.broker.log.idle_producers import PRODUCERS_MAX, ProducerLimit
 from millstream.broker.log.journal_entries import TRUNCATE, encode_truncate
 from millstream.broker.log.log_config import LogConfig
+from millstream.broker.log.newest_writes import WriteMemory
 from millstream.broker.log.opening import LogOpening
 from millstream.broker.log.own_files import (
     METADATA_FILE,
@@ -105,6 +106,7 @@ class LogManager:
         self._directories = PartitionDirectories(self.disk, data_directory)
         self._checkpoints = Checkpoints(self.disk, self.files, self._directories, self._is_current)
         self.producer_limit = ProducerLimit(producers_max)
+        self._write_memory = WriteMemory()
         # Whether the cluster metadata may lack partitions, because it is outdated or from another cluster. Directories
         # that it does not assign to this node are then neither renamed nor replaced. `unassigned` has their names.
         self.keeps_unassigned = False
@@ -154,6 +156,7 @@ class LogManager:
         log.on_dirty = self._mark_dirty
         log.store_offsets_in(self.files)
         log.producer_snapshots.share(self.producer_limit)
+        log.segments.newest_writes.share(self._write_memory)
         self.logs[(log.topic_id, log.partition)] = log
         self._by_name[(log.topic, log.partition)] = log
         if log.is_dirty:
@@ -455,6 +458,7 @@ class LogManager:
     def expire_producers(self, now_ms: int, expiration_ms: int, uptime_ms: int) -> Steps[None]:
         self.producer_limit.report()
         for log in list(self.logs.values()):
+            yield from log.load_producers()
             if not log.is_closed:
                 yield from log.expire_producers(now_ms, expiration_ms, uptime_ms)
             yield

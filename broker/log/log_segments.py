@@ -13,6 +13,7 @@ from typing import overload
 
 from millstream.broker.log.disk import LogDisk
 from millstream.broker.log.indexes import AbortedTransaction
+from millstream.broker.log.newest_writes import NewestWrites
 from millstream.broker.log.segment import Damage, Segment
 from millstream.broker.log.stored_slices import StoredSlices
 from millstream.wal import CorruptionError
@@ -50,7 +51,6 @@ class ReadPositions:
         _keep(self._ends, offset, (segment, position), POSITIONS_KEPT)
 
     def clear(self) -> None:
-        """Forget all positions. Call it after a truncation, compaction or deletion."""
         self._ends.clear()
         self._used.clear()
 
@@ -90,6 +90,7 @@ class LogSegments(Sequence[Segment]):
         "_segments",
         "directory",
         "disk",
+        "newest_writes",
         "read_positions",
         "replacements",
         "stored_slices",
@@ -102,6 +103,7 @@ class LogSegments(Sequence[Segment]):
         self.truncations = 0  # how often `truncate` was called; a segment may have other batches afterwards
         self.replacements = 0  # how often `replace` was called
         self.read_positions = ReadPositions()
+        self.newest_writes = NewestWrites()
         self.stored_slices = StoredSlices(disk)
         # Sorted by base offset, because new segments are appended. A plain list, so that checkpoint threads can read
         # it.
@@ -184,6 +186,11 @@ class LogSegments(Sequence[Segment]):
                     return found
         return found
 
+    def forget_reads(self) -> None:
+        """Drop what is kept for readers. Call it at every change of the segments that is not an append."""
+        self.read_positions.clear()
+        self.newest_writes.clear()
+
     # --- damage ----------------------------------------------------------------------------------------------------
 
     @property
@@ -196,7 +203,7 @@ class LogSegments(Sequence[Segment]):
         A marker file keeps the segment marked as damaged after a restart. Raises StorageError if that file cannot be
         created or removed."""
         segment.damage = tuple(damage)
-        self.read_positions.clear()
+        self.forget_reads()
         if damage:
             self.stored_slices.before_truncation(segment.log_path, damage[0].position)
             self.disk.create(segment.marker_path)
@@ -256,6 +263,7 @@ class LogSegments(Sequence[Segment]):
 
         Without this sync, a crash could restore the old batches after the new ones."""
         self.truncations += 1
+        self.forget_reads()
         segment = self._segments[point.segment_index]
         self.stored_slices.before_truncation(segment.log_path, point.position)
         self.release_files(self._segments[point.segment_index + 1 :])
@@ -265,7 +273,6 @@ class LogSegments(Sequence[Segment]):
         # Sync the directory at the next checkpoint: a truncation also removes producer snapshots, and a crash must not
         # restore them.
         self._directory_changed = True
-        self.read_positions.clear()
         return segment.log_path
 
     def restart_at(self, offset: int) -> None:
@@ -285,7 +292,7 @@ class LogSegments(Sequence[Segment]):
         self._segments[:] = [segment]
         self._changed_segments = {offset: segment}
         self._directory_changed = True
-        self.read_positions.clear()
+        self.forget_reads()
 
     def _drop(self, dropped: list[Segment]) -> None:
         # Remove the newest segment first, so that the remaining ones have no gap if the process is killed here.
@@ -307,7 +314,7 @@ class LogSegments(Sequence[Segment]):
                     self._deleted_files.append(path)
             self._changed_segments.pop(segment.base_offset, None)
         del self._segments[:count]
-        self.read_positions.clear()
+        self.forget_reads()
 
     def replace(self, old: list[Segment]) -> None:
         """Replace neighbouring segments by one in the list, after compaction or a repair has replaced their files."""

@@ -59,9 +59,6 @@ T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
-# Only so many of the newest records are read without asking whether they are in the page cache.
-RECENT_RECORDS_MAX = 1000
-
 
 class PartitionLog:
     """An open log. Created by `open_log` and `create_log` in recovery.py."""
@@ -210,6 +207,7 @@ class PartitionLog:
     def close(self, reason: str) -> None:
         """Stop using the directory and drop pending batches. Later calls neither read nor write files."""
         self.appender.close(reason)
+        self.segments.forget_reads()
         self.disk.close()
 
     # --- writing ---------------------------------------------------------------------------------------------------
@@ -446,14 +444,18 @@ class PartitionLog:
             )
         except StorageError as error:
             raise report_failed_read(self, offset, error) from error
-        if read.end_offset <= offset and at_least_one_batch and end_offset == self.written_end_offset:
+        if read.end_offset == end_offset:
+            self.segments.newest_writes.reader_caught_up()
+        elif read.end_offset <= offset and at_least_one_batch and end_offset == self.written_end_offset:
             # No batch was returned although the log has one here, so its offsets are probably damaged.
             self.suspect(offset)
         return read
 
-    def is_recent(self, offset: int) -> bool:
-        """Whether the records from `offset` on are few and newer than the last checkpoint, so that they are cached."""
-        return offset >= self.recovery.offset and offset >= self.appender.written_end_offset - RECENT_RECORDS_MAX
+    def read_newest(self, offset: int, end_offset: int, max_bytes: int) -> bytes | None:
+        """Fast path of `read`: all batches in [offset, end_offset) from memory. None if the caller must use `read`."""
+        if offset < self.log_start_offset:
+            return None
+        return self.segments.newest_writes.read(offset, end_offset, max_bytes)
 
     def without_blocking(self, read: Callable[[], T]) -> Steps[T]:
         """Returns the result of `read`, which reads this log. It is repeated after waits for the disk."""
@@ -492,13 +494,12 @@ class PartitionLog:
     @property
     def producer_states(self) -> ProducerStates:
         states = self.producer_snapshots.states
-        if states is not None:
-            return states
-        before_read, self.disk.before_read = self.disk.before_read, None  # this load must not be abandoned halfway
-        try:
-            return self.producer_snapshots.load(self.segments, self.written_end_offset)
-        finally:
-            self.disk.before_read = before_read
+        return states if states is not None else self.producer_snapshots.load(self.segments, self.written_end_offset)
+
+    def load_producers(self) -> Steps[None]:
+        """Load `producer_states` without blocking, unless the log is closed meanwhile. Raises StorageError."""
+        if self.producer_snapshots.states is None:
+            yield from self.without_blocking(lambda: None if self.is_closed else self.producer_states)
 
     def producers(self) -> Iterator[ActiveProducer]:
         return self.producer_states.active()

@@ -163,11 +163,15 @@ class Segment:
         found = self.find_batch(offset) if offset >= self.base_offset and self.size_bytes else None
         return found is not None and found[1].max_timestamp == timestamp
 
-    def append(self, buffers: Sequence[Buffer], batches: Sequence[IndexedBatch], interval_bytes: int) -> None:
-        """Write `buffers`, which contain `batches`."""
-        end = self.size_bytes + self.disk.append(self.log_path, buffers)
+    def append(self, buffers: Sequence[Buffer], batches: Sequence[IndexedBatch], interval_bytes: int) -> int:
+        """Write `buffers`, which contain `batches`. Returns their size."""
+        position = self._size_bytes or self.size_bytes
+        size = self.disk.append(self.log_path, buffers)
         self.index(batches, interval_bytes)
-        assert self._size_bytes == end, f"{self.log_path}: the written size differs from the size of the batches"
+        assert self._size_bytes == position + size, (
+            f"{self.log_path}: the written size differs from that of the batches"
+        )
+        return size
 
     def index(self, batches: Sequence[IndexedBatch], interval_bytes: int) -> None:
         """Add index entries for batches that start at `size_bytes`, one every `interval_bytes`.

@@ -130,7 +130,7 @@ class NewSegment:
         finish_swap(disk, log.directory, old.base_offset)
         disk.sync_directory(log.directory)
         log.segments.replace([old])
-        log.segments.read_positions.clear()
+        log.segments.forget_reads()
         disk.remove(old.marker_path)
         return kept_path
 

@@ -87,8 +87,6 @@ class LogReader:
             return batches.records, batches.aborted
         log = self._partition.log
         read = partial(self._read_log, offset, isolation, max_bytes, at_least_one_batch, records_max)
-        if log.is_recent(offset):
-            return read()
         if self.is_loading:
             return b"", ()
         cold, self._cold = self._cold or ColdRead(), None

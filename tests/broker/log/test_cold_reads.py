@@ -3,49 +3,23 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import threading
 from functools import partial
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from support.fetching import OTHER_NODE, Client, scene
 from support.log.batches import NOW_MS, batch, records_of
+from support.log.cold_files import WatchedFiles, evict
 
 from millstream.broker.fetching import Follower, ReplicaSessions
 from millstream.broker.handlers import list_offsets
-from millstream.broker.log.partition_log import RECENT_RECORDS_MAX
-from millstream.broker.platform.page_cache import is_cached
 from millstream.broker.share_partitions.log_reader import LogReader
 from millstream.protocol import ErrorCode, KafkaError
 from millstream.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from millstream.wal.filesystem import OsFile, OsFilesystem
-
-pytestmark = pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="the test cannot empty the page cache")
 
 OLD, NEW = ("orders", 0), ("orders", 1)
 BATCHES = 40
-
-
-class WatchedFiles(OsFilesystem):
-    """`misses` has the threads whose reads had to wait for the disk."""
-
-    def __init__(self):
-        self.misses = set()
-
-    def open(self, path, *, create=False):
-        file = WatchedFile(super().open(path, create=create).descriptor())
-        file.misses = self.misses
-        return file
-
-
-class WatchedFile(OsFile):
-    def pread(self, length, position):
-        present = min(length, self.size() - position)
-        if present > 0 and not is_cached(self.descriptor(), position, present):
-            self.misses.add(threading.current_thread())
-        return super().pread(length, position)
 
 
 @pytest.fixture
@@ -56,15 +30,10 @@ def node(tmp_path, monkeypatch):
         for number in range(BATCHES):
             partition.append(batch(bytes(50_000), timestamp=NOW_MS + number), now_ms=NOW_MS)
         partition.log.roll()
-        partition.append(batch(*[b""] * RECENT_RECORDS_MAX), now_ms=NOW_MS)
+        partition.append(batch(b""), now_ms=NOW_MS)
         node.append(NEW, b"new")
         node.commit(OLD, partition.log.log_end_offset)
-        for path in Path(partition.log.directory).glob("0" * 20 + ".*"):
-            with path.open() as file:
-                os.fsync(file)
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-                if is_cached(file.fileno(), 0, 1):
-                    pytest.skip("this file system keeps its files in memory")
+        evict(partition.log.directory, "0" * 20 + ".*")
         yield node
         assert threading.current_thread() not in node.disk.misses
 
@@ -76,6 +45,17 @@ def test_consumer_gets_old_records_although_it_does_not_want_to_wait(node, max_b
     offsets = [offset for offset, _ in client.fetch(max_wait_ms=0)[OLD].records]
     assert offsets == list(range(7, 7 + max(1, max_bytes // 50_100)))
     assert node.disk.misses
+
+
+def test_consumer_at_the_end_gets_the_newest_records_from_memory(node) -> None:
+    node.commit(NEW)
+    client = Client(node, [NEW], version=16)
+    client.fetch()
+    node.append(NEW, b"newest")
+    node.commit(NEW)
+    evict(node.partitions.find(*NEW).log.directory)
+    assert [offset for offset, _ in client.fetch()[NEW].records] == [1]
+    assert not node.disk.misses
 
 
 def test_offset_is_found_by_its_time(node) -> None:
