@@ -41,7 +41,7 @@ class Scenario:
     title: str
     load: Callable[[Turn], Figures]
     metric: str = "records_per_s"
-    sides: tuple[str, ...] = ("durable", "kafka")
+    sides: tuple[str, ...] = ("durable", "kafka", "baseline")
     nodes: int = 1
     warms_up: bool = True
     needs_java: bool = False
@@ -55,11 +55,11 @@ _eight = partial(_events, concurrency=32, partitions=8, partitions_per_request=8
 
 # In the order in which they run. The first two need brokers that have had no load.
 SCENARIOS = (
-    Scenario("start", "start of an empty node, until it answers", loads.restart, "start_s", _ALL[::2], warms_up=False),
-    Scenario("memory", "resident memory of that node", loads.stay_idle, "resident_mb", _ALL[::2], warms_up=False),
+    Scenario("start", "start of an empty node, until it answers", loads.restart, "start_s", warms_up=False),
+    Scenario("memory", "resident memory of that node", loads.stay_idle, "resident_mb", warms_up=False),
     Scenario(
         "equal", "one record of 256 B per request, 128 connections",
-        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL[:4],
+        partial(loads.produce, concurrency=128, message_size=256), sides=_ALL,
     ),
     Scenario(
         "event", "one event per request, 128 connections",
@@ -85,7 +85,7 @@ SCENARIOS = (
     Scenario(
         "latency", "p99 from producer to consumer at 2,000 events/s",
         partial(_events, mode="round-trip", concurrency=16, partitions=8, consumers=8, rate_limit=2000.0),
-        "p99_us", _ALL[:3],
+        "p99_us", ("durable", "os", "kafka", "baseline"),
     ),
     Scenario("compaction", "compaction of events", loads.compact, "records_per_cpu_s", writes_much=True),
     Scenario(
@@ -98,14 +98,14 @@ SCENARIOS = (
 CONSUMER_SCENARIOS = (
     Scenario(
         "partitions", "one consumer of 1,000 partitions, of which one gets 50 records/s",
-        partial(wait_for_records, partitions=1000, active=1, consumers=1, rate=50), "p50_us", _ALL[::2],
+        partial(wait_for_records, partitions=1000, active=1, consumers=1, rate=50), "p50_us",
     ),
     Scenario(
         "consumers", "50 consumers that each read the same 50 partitions, 20 records/s",
-        partial(wait_for_records, partitions=50, active=50, consumers=50, rate=20), "p50_us", _ALL[::2],
+        partial(wait_for_records, partitions=50, active=50, consumers=50, rate=20), "p50_us",
     ),
     Scenario(
         "disk", "a producer, while a consumer reads 1.2 GB from the disk",
-        read_from_disk, "p99_us", _ALL[::2], writes_much=True,
+        read_from_disk, "p99_us", writes_much=True,
     ),
 )  # fmt: skip
