@@ -23,6 +23,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeAlias, TypeVar
@@ -37,6 +38,8 @@ Steps: TypeAlias = Generator[Any, None, T]
 # The length of a slice. All work that starts in one event-loop iteration shares one slice, and what does not fit is
 # queued. Each later iteration gives one slice to queued work that has begun, and one to work that has not.
 SLICE_MS = 5
+# Paced work pauses this many times as long as it has run.
+PAUSE_FACTOR = 4
 # Longer messages are decoded in slices, because they may hold tens of thousands of elements.
 DECODED_AT_ONCE_BYTES_MAX = 64 * 1024
 
@@ -98,6 +101,22 @@ class Slices:
     async def run(self, steps: Steps[T]) -> T:
         """Run `steps` to the end. Returns its result or raises its exception. Cancellation closes the generator."""
         return await self.start(steps)
+
+    async def run_paced(self, steps: Steps[T], is_urgent: Callable[[], bool]) -> T:
+        """Like `run`, for background work that yields no futures. It leaves most time to clients, until it `is_urgent`.
+
+        Slices would take up to half of the loop's time, so a busy node would fall behind."""
+        with closing(steps):
+            while not is_urgent():
+                began_ms = self._now_ms()
+                try:
+                    next(steps)
+                except StopIteration as end:
+                    result: T = end.value
+                    return result
+                if pause_ms := PAUSE_FACTOR * min(self._now_ms() - began_ms, self._slice_ms):
+                    await asyncio.sleep(pause_ms / 1000)
+            return await self.run(steps)
 
     async def run_short(self, work: Callable[[], T]) -> T:
         """Call `work` now, or in a later iteration if this one has no time left."""

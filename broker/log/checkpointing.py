@@ -17,9 +17,9 @@ from millstream.broker.log.partition_directory import DelayedDeletions, Partitio
 from millstream.broker.log.partition_log import PartitionLog
 from millstream.wal import StorageError, SyncFailed
 
-# A checkpoint syncs in up to `SYNC_THREADS` threads, because file systems combine concurrent syncs. It gets a further
-# thread for each `LOGS_FOR_THREADS` logs. Fewer logs have more new bytes each, and commits wait behind all bytes that
-# are being synced.
+# An urgent checkpoint syncs in up to `SYNC_THREADS` threads, because file systems combine concurrent syncs. It gets a
+# further thread for each `LOGS_FOR_THREADS` logs. Fewer logs have more new bytes each, and commits wait behind all
+# bytes that are being synced.
 SYNC_THREADS = 8
 LOGS_FOR_THREADS = 64
 
@@ -48,7 +48,7 @@ class Checkpoint:
         self.sync_root = sync_root
         self._on_failure = on_failure
 
-    def run(self) -> None:
+    def run(self, is_urgent: Callable[[], bool] = lambda: True) -> None:
         """Sync all logs, then write the checkpoint files. Raises StorageError and calls `on_failure`.
 
         After SyncFailed, this process must not checkpoint these files again: the kernel drops data that it could not
@@ -56,7 +56,7 @@ class Checkpoint:
         changes to the next checkpoint."""
         disk = Disk(self._filesystem, 4)
         try:
-            self._sync_logs()
+            self._sync_logs(is_urgent)
             if self.sync_root or any(work.changes.new_files for work in self.work):
                 disk.sync_directory(self._files.directory)
             if failure := self._files.sync_failure:
@@ -76,20 +76,27 @@ class Checkpoint:
             if self._is_current(work.log):
                 work.return_changes()
 
-    def _sync_logs(self) -> None:
+    def _sync_logs(self, is_urgent: Callable[[], bool]) -> None:
         _run_step(LogCheckpoint.write_new_files, self.work)
-        self._in_threads(LogCheckpoint.sync_files)
+        self._in_threads(LogCheckpoint.sync_files, is_urgent)
         _run_step(LogCheckpoint.rename_new_files, self.work)
-        self._in_threads(LogCheckpoint.sync_names)
+        self._in_threads(LogCheckpoint.sync_names, is_urgent)
 
-    def _in_threads(self, step: Callable[[LogCheckpoint], None]) -> None:
-        """Run `step` for all logs, in several threads if there are many. Use it for steps that wait for the disk."""
-        count = min(1 + len(self.work) // LOGS_FOR_THREADS, SYNC_THREADS)
+    def _in_threads(self, step: Callable[[LogCheckpoint], None], is_urgent: Callable[[], bool]) -> None:
+        """Run a `step` that waits for the disk for all logs.
+
+        Several threads take the disk and the GIL from clients, so one does the work until it `is_urgent`."""
+        done_count = 0
+        while done_count < len(self.work) and not is_urgent():
+            _run_step(step, [self.work[done_count]])
+            done_count += 1
+        rest = self.work[done_count:]
+        count = min(1 + len(rest) // LOGS_FOR_THREADS, SYNC_THREADS)
         if count == 1:
-            _run_step(step, self.work)
+            _run_step(step, rest)
             return
         with ThreadPoolExecutor(count, "checkpoint") as threads:
-            parts = [self.work[first::count] for first in range(count)]
+            parts = [rest[first::count] for first in range(count)]
             done = [threads.submit(_run_step, step, part) for part in parts]
         failures = [failure for part in done if isinstance(failure := part.exception(), StorageError)]
         # Raise a SyncFailed in preference to other errors: those can be retried, but a failed sync cannot.

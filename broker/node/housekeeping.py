@@ -15,7 +15,7 @@ from functools import partial
 
 from millstream.broker.config import BrokerConfig
 from millstream.broker.event_loop.background import BackgroundTasks, in_worker
-from millstream.broker.event_loop.slices import Slices, Steps
+from millstream.broker.event_loop.slices import Slices
 from millstream.broker.health.disk import DiskState
 from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.log import (
@@ -41,6 +41,10 @@ logger = logging.getLogger(__name__)
 
 # A checkpoint is made when the journal has grown by this size. Recovery replays that much in about a second.
 JOURNAL_BYTES_PER_CHECKPOINT = 128 * 1024 * 1024
+# A periodic checkpoint goes slowly, so that clients hardly notice it: for half of its interval, for this time at most,
+# and until the journal has grown by this size.
+CHECKPOINT_PACED_MS_MAX = 30_000
+JOURNAL_BYTES_PACED_MAX = 2 * JOURNAL_BYTES_PER_CHECKPOINT
 # Backups postpone checkpoints, unless the journal has grown by this size.
 JOURNAL_BYTES_DURING_BACKUP_MAX = 16 * 1024 * 1024 * 1024
 CHECKPOINT_CHECK_S = 1.0
@@ -162,13 +166,25 @@ class Housekeeping:
         self._schedule_checkpoint()
         try:
             async with self._checkpoint_lock:
-                await self._checkpoint()
+                await self._checkpoint(self._end_of_pacing())
         except StorageError as error:
             self._checkpoint_failed(error)
         else:
             if self._checkpoint_failure:
                 logger.warning("checkpoints succeed again, and the journal no longer grows")
             self._checkpoint_failure = ""
+
+    def _end_of_pacing(self) -> Callable[[], bool]:
+        """Returns a function for any thread, which says whether the checkpoint that begins now must hurry."""
+        paced_ms = min(self._config().log_flush_offset_checkpoint_interval_ms // 2, CHECKPOINT_PACED_MS_MAX)
+        deadline_ms, task = self._clock.monotonic_ms() + paced_ms, asyncio.current_task()
+        assert task is not None, "a coroutine calls this"
+        return lambda: (
+            self._clock.monotonic_ms() >= deadline_ms
+            or self._grown_bytes > JOURNAL_BYTES_PACED_MAX
+            or self._logs.disk.reserve.is_in_use
+            or task.cancelling() > 0  # the node stops
+        )
 
     def _checkpoint_failed(self, error: StorageError) -> None:
         """Schedule another attempt after a failed checkpoint.
@@ -186,11 +202,13 @@ class Housekeeping:
                 "no checkpoint could be made, so the journal grows; trying again every %d s: %s", retry_s, error
             )
 
-    async def _checkpoint(self) -> None:
+    async def _checkpoint(self, is_urgent: Callable[[], bool] = lambda: True) -> None:
         """Sync all logs, and remove what the journal no longer needs."""
         # Records are written to their segment before they are added to the journal. So the segments contain the records
         # of all journal entries before `next_sequence`.
-        checkpoint = await self._sync(self._logs.begin_checkpoint_steps(self._journal.next_sequence))
+        steps = self._logs.begin_checkpoint_steps(self._journal.next_sequence)
+        checkpoint = await self._slices.run_paced(steps, is_urgent)
+        await self._sync(checkpoint, is_urgent)
         await in_worker(self._journal.trim, checkpoint.sequence)
         self._journal_bytes_kept = self._journal.size_bytes
         self._has_kept_journal = not checkpoint.sequence
@@ -210,18 +228,16 @@ class Housekeeping:
                 return
             try:
                 async with self._checkpoint_lock:
-                    await self._sync(self._logs.begin_checkpoint_steps(0, logs))
+                    await self._sync(await self._slices.run(self._logs.begin_checkpoint_steps(0, logs)))
             except StorageError as error:
                 self._checkpoint_failed(error)
 
-    async def _sync(self, steps: Steps[Checkpoint]) -> Checkpoint:
-        """Collect the files of a checkpoint with `steps`, and sync them. The caller holds `_checkpoint_lock`."""
-        checkpoint = await self._slices.run(steps)
+    async def _sync(self, checkpoint: Checkpoint, is_urgent: Callable[[], bool] = lambda: True) -> None:
+        """Sync the files of a checkpoint. The caller holds `_checkpoint_lock`."""
         # The recovery points must not be ahead of the synced journal. After a crash and a truncation, the replay could
         # otherwise mistake old records for new ones at the same offsets.
         await self._journal_caught_up()
-        await in_worker(checkpoint.run)
-        return checkpoint
+        await in_worker(checkpoint.run, is_urgent)
 
     # --- retention ---------------------------------------------------------------------------------------------
 
@@ -267,6 +283,7 @@ class Housekeeping:
         )
         try:
             await awaited(log.without_blocking(read))
+            await awaited(log.load_producers())  # every change of a log needs them
             return self._delete_expired(partition)
         except StorageError as error:
             logger.error("retention of %s failed; the next check tries again: %s", log, error)
@@ -388,7 +405,7 @@ class Housekeeping:
                 pass
         async with self._checkpoint_lock:
             if log.is_dirty:
-                await self._sync(self._logs.begin_checkpoint_steps(0, [log]))
+                await self._sync(await self._slices.run(self._logs.begin_checkpoint_steps(0, [log])))
 
     def compact_again(self, log: PartitionLog) -> None:
         self._cleaner.start_over(log)
@@ -462,6 +479,8 @@ class LateTransactionWatch:
         known, self._late = self._late, {}
         now_ms, timeout_max_ms = self._clock.now_ms(), self._config().transaction_max_timeout_ms
         for count, partition in enumerate(list(self._partitions), 1):
+            if partition.leading:
+                await awaited(partition.log.load_producers())
             late = partition.log.producer_states.late_transaction(now_ms, timeout_max_ms) if partition.leading else None
             if late is not None:
                 key = (partition.topic, partition.index, late.first_offset)

@@ -173,3 +173,30 @@ def test_cancelled_work_is_closed_and_does_no_further_step() -> None:
         assert len(work.done) == done
 
     asyncio.run(scenario())
+
+
+def test_paced_work_pauses_after_each_step_until_it_is_urgent() -> None:
+    async def scenario() -> None:
+        work, seen_ms, loop = Work(), set(), asyncio.get_running_loop()
+
+        def watch() -> None:
+            seen_ms.add(work.now_ms)
+            loop.call_soon(watch)
+
+        loop.call_soon(watch)
+        assert await work.slices().run_paced(work.steps("paced", 4 + SLICE_MS), lambda: work.now_ms >= 3) == "paced"
+        assert sorted(seen_ms)[:4] == [1, 2, 3, 3 + SLICE_MS]
+
+    asyncio.run(scenario())
+
+
+def test_paced_work_is_closed_when_it_is_cancelled_during_a_pause() -> None:
+    async def scenario() -> None:
+        work = Work()
+        steps = work.steps("paced", 100)
+        running = asyncio.create_task(work.slices().run_paced(steps, lambda: False))
+        asyncio.get_running_loop().call_soon(running.cancel)
+        await asyncio.wait([running])
+        assert (work.done, list(steps)) == (["paced"], [])
+
+    asyncio.run(scenario())

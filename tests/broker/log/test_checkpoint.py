@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import errno
+import itertools
+import threading
 
 import pytest
 from support.exhaustive import mostly_exhaustive
@@ -12,6 +14,7 @@ from support.log.logs import LogOnDisk
 
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import PartitionLog
+from millstream.broker.log.checkpointing import LOGS_FOR_THREADS
 from millstream.broker.log.log_checkpoint import LogCheckpoint
 from millstream.wal import StorageError
 
@@ -165,3 +168,21 @@ def test_new_file_still_needs_a_sync_when_it_was_created_during_a_checkpoint() -
     node.log.catch_up_source.begin_catch_up(2)
     checkpoint.finish()
     assert [path.rpartition("/")[2] for path in node.log.new_files.paths] == ["copy-source"]
+
+
+@pytest.mark.parametrize("paced_count", [0, 3, 10**6])
+def test_checkpoint_syncs_each_log_once_and_in_several_threads_only_when_it_is_urgent(paced_count: int) -> None:
+    node, questions, syncs = LogOnDisk(), itertools.count(), []
+    node.logs.checkpoint(0)
+    logs = [node.logs.get_or_create("many", TOPIC_ID, partition) for partition in range(LOGS_FOR_THREADS + 5)]
+    for log in logs:
+        append(log, b"x")
+
+    def note(operation: str, path: str) -> None:
+        if "sync" in operation and path.endswith(".log"):
+            syncs.append((path, threading.current_thread()))
+
+    node.disk.before_operation = note
+    node.logs.begin_checkpoint(0).run(lambda: next(questions) >= paced_count)
+    assert sorted(path for path, _ in syncs) == sorted(log.active.log_path for log in logs)
+    assert sum(thread is threading.current_thread() for _, thread in syncs) == min(paced_count, len(logs))

@@ -19,11 +19,14 @@ from millstream.broker.extensions.tiering.maintenance import RemoteLogMaintenanc
 from millstream.broker.extensions.tiering.remote_log_requests import Leadership
 from millstream.broker.extensions.tiering.remote_reader import RemoteReader
 from millstream.broker.extensions.tiering.uploader import Uploader
-from millstream.broker.log import AppendOrigin, LogConfig
+from millstream.broker.handlers import fetch, list_offsets
+from millstream.broker.log import AppendOrigin, LogConfig, awaited
 from millstream.broker.metadata import EMPTY_REMOTE_LOG, RemoteState
 from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.share_partitions.dead_letters import DeadLetters
+from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from millstream.protocol.messages.list_offsets import LATEST, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from millstream.protocol.records import ControlType, end_transaction_marker
 from millstream.wal import Journal
 
@@ -51,7 +54,6 @@ def node(tmp_path, monkeypatch):
         node = DataNode(metadata, filesystem=WatchedFiles(), has_journal=False)
         node.partition, node.store, node.copies = node.partitions.find("orders", 0), store, copies
         node.log = node.partition.log
-        _ = node.log.producer_states  # the event loop reads these at their first use
         evict(node.log.directory)
         yield node
         assert node.disk.misses
@@ -72,6 +74,18 @@ def housekeeping(node):
             slices=node.services.slices,
             changing_files=lambda: nullcontext(False),
         )
+
+
+def test_first_fetch_reads_the_producers(node) -> None:
+    topic = FetchTopic(topic="orders", partitions=[FetchPartition(fetch_offset=3)])
+    response = node.begin(fetch.handle, FetchRequest(replica_id=-1, topics=[topic]), version=12)
+    assert response.responses[0].partitions[0].last_stable_offset == 3
+
+
+def test_first_request_for_the_stable_end_reads_the_producers(node) -> None:
+    topic = ListOffsetsTopic(name="orders", partitions=[ListOffsetsPartition(timestamp=LATEST)])
+    request = ListOffsetsRequest(replica_id=-1, isolation_level=1, topics=[topic])
+    assert node.begin(list_offsets.handle, request, version=7).topics[0].partitions[0].offset == 3
 
 
 def test_retention_deletes_old_segments(node, housekeeping) -> None:
@@ -114,6 +128,8 @@ def test_upload_is_chosen_with_the_timestamp_of_its_segment(node, lag_ms) -> Non
 @pytest.mark.parametrize("moves", [False, True], ids=["stays", "moves to the object store meanwhile"])
 @pytest.mark.parametrize("offset", [0, 1], ids=["transaction index", "records"])
 def test_remote_read_continues_in_the_local_log(node, offset, moves) -> None:
+    node.metadata.run(awaited(node.log.load_producers()))  # as the fetch has done
+    evict(node.log.directory)
     remote = [EMPTY_REMOTE_LOG.with_segment(node.copies[0], RemoteState.COPIED)]
     reader = RemoteReader(node.store, config=lambda: node.metadata.config, remote_log_of=lambda _: remote[-1])
 
@@ -137,6 +153,8 @@ def test_mirror_reads_its_last_batch(node) -> None:
 
 
 def test_mirror_has_no_last_checksum_when_its_records_are_deleted_during_the_read(node) -> None:
+    node.metadata.run(awaited(node.log.load_producers()))
+    evict(node.log.directory)
     mirrored = MirroredPartition(node.partition, node.partition.leader_epoch, node.partitions)
     node.disk.on_miss = lambda: node.metadata.loop.call_soon_threadsafe(node.log.advance_log_start, 3)
     assert node.metadata.run(mirrored.last_checksum()) is None
