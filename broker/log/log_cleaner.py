@@ -67,12 +67,12 @@ class LogCleaner:
                 except StorageError as error:
                     logger.error("cannot begin a new segment of %s: %s", log, error)
 
-    def read_timestamps(self, now_ms: int) -> Steps[None]:
+    def read_timestamps(self, now_ms: int, high_watermark_of: Callable[[PartitionLog], int]) -> Steps[None]:
         """Read the timestamps that decide which logs are due, so that `choose` need not wait for the disk."""
 
         def read(log: PartitionLog) -> None:
             if not log.failure:
-                cleanable(log, self._first_dirty_offset(log), now_ms, log.written_end_offset, log.written_end_offset)
+                cleanable(log, self._first_dirty_offset(log), now_ms, high_watermark_of(log), log.written_end_offset)
 
         for log in self._compactable(now_ms):
             yield from log.load_producers()

@@ -436,7 +436,7 @@ class ProducerStates:
         """Returns the offset where read_committed must stop, or None.
 
         That is the start of the oldest transaction that is open, or whose marker is not below the high watermark and
-        could still be lost."""
+        could still be lost. Pass only the real high watermark: transactions that ended below it are forgotten."""
         unreplicated = self._unreplicated
         if not unreplicated and not self._ongoing:
             return None

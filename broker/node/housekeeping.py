@@ -321,7 +321,7 @@ class Housekeeping:
         """Compact all logs that are due, the dirtiest first."""
         async with self._compaction_lock:
             self._cleaner.roll_outgrown((CONSUMER_OFFSETS, TRANSACTION_STATE))
-            await self._slices.run(self._cleaner.read_timestamps(self._clock.earliest_ms()))
+            await self._slices.run(self._cleaner.read_timestamps(self._clock.earliest_ms(), self._high_watermark_of))
             # Only synced segments can be compacted.
             await self._sync_now(
                 self._cleaner.waiting_for_checkpoint(self._clock.earliest_ms(), self._high_watermark_of)

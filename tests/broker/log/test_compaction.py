@@ -11,6 +11,7 @@ from support.log import keyed_batch, records_of
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
 
+from millstream.broker.event_loop.slices import finish
 from millstream.broker.log import AppendOrigin, LogConfig, PartitionLog
 from millstream.broker.log.compaction_rules import BYTES_PER_ENTRY
 from millstream.broker.log.log_cleaner import RETRY_MS
@@ -267,6 +268,18 @@ def test_compaction_stops_at_an_open_transaction() -> None:
     on_disk.append(keyed_batch([(b"a", b"open")], producer_id=5, producer_epoch=0, base_sequence=0, transactional=True))
     fill(on_disk, keys=2, rounds=20)
     assert not on_disk.compact(NOW_MS)
+
+
+def test_transaction_stays_unstable_when_the_cleaner_runs_before_its_marker_is_replicated() -> None:
+    on_disk, producer = compactible(), {"producer_id": 5, "producer_epoch": 0}
+    on_disk.append(keyed_batch([(b"a", b"undecided")], base_sequence=0, transactional=True, **producer))
+    on_disk.log.roll()
+    marker = end_transaction_marker(ControlType.COMMIT, coordinator_epoch=1, timestamp_ms=NOW_MS, **producer)
+    high_watermark = on_disk.append(marker, origin=AppendOrigin.COORDINATOR).base_offset
+
+    finish(on_disk.cleaner.read_timestamps(NOW_MS, lambda _: high_watermark))
+
+    assert on_disk.log.last_stable_offset(high_watermark) == 0
 
 
 def test_compaction_merges_small_segments_up_to_segment_bytes() -> None:
