@@ -88,6 +88,7 @@ class LogSegments(Sequence[Segment]):
         "_deleted_files",
         "_directory_changed",
         "_segments",
+        "_taken_deleted_files",
         "directory",
         "disk",
         "newest_writes",
@@ -112,6 +113,7 @@ class LogSegments(Sequence[Segment]):
         self._changed_files: dict[str, None] = {}  # an ordered set
         self._directory_changed = False
         self._deleted_files: list[str] = []
+        self._taken_deleted_files: list[str] = []  # by the last checkpoint, which may not have discarded them yet
         assert self._segments, "a log has an active segment"
 
     def __repr__(self) -> str:
@@ -285,7 +287,8 @@ class LogSegments(Sequence[Segment]):
         self.disk.create(segment.log_path)
         self._segments.append(segment)
         self._drop(old)
-        for path in self._deleted_files:
+        # If `offset` is below deleted segments, new segments can get the names of their files.
+        for path in self.without_used(self._taken_deleted_files + self._deleted_files):
             self.disk.remove(path)
         self._deleted_files.clear()
         self.disk.sync_directory(self.directory)
@@ -350,7 +353,7 @@ class LogSegments(Sequence[Segment]):
         taken = ChangedFiles(files, self._directory_changed, self._deleted_files)
         self._changed_segments, self._changed_files = {}, {}
         self._directory_changed = False
-        self._deleted_files = []
+        self._taken_deleted_files, self._deleted_files = self._deleted_files, []
         return taken
 
     def return_changes(self, changes: ChangedFiles) -> None:

@@ -186,3 +186,34 @@ def test_checkpoint_syncs_each_log_once_and_in_several_threads_only_when_it_is_u
     node.logs.begin_checkpoint(0).run(lambda: next(questions) >= paced_count)
     assert sorted(path for path, _ in syncs) == sorted(log.active.log_path for log in logs)
     assert sum(thread is threading.current_thread() for _, thread in syncs) == min(paced_count, len(logs))
+
+
+def log_with_two_deleted_segments() -> LogOnDisk:
+    node = LogOnDisk()
+    for _ in range(2):
+        append(node.log, b"old")
+        node.log.roll()
+    node.log.delete_oldest_segments(2)
+    return node
+
+
+def test_deleted_records_do_not_return_when_the_log_restarts_below_them_during_a_checkpoint() -> None:
+    node = log_with_two_deleted_segments()
+    checkpoint = node.logs.begin_checkpoint(0)
+
+    node.log.truncate_fully_and_start_at(0)
+    append(node.log, b"new")
+    node.log.roll()
+    append(node.log, b"new")
+    checkpoint.run()
+
+    assert [record.value for record in records_of(node.log.read(1, max_bytes=1000, max_offset=2).records)] == [b"new"]
+
+
+def test_log_keeps_its_file_when_it_restarts_at_a_deleted_segment_before_a_checkpoint() -> None:
+    node = log_with_two_deleted_segments()
+
+    node.log.truncate_fully_and_start_at(0)
+    node.logs.checkpoint(0)
+
+    assert not node.log.failure
