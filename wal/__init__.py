@@ -37,8 +37,8 @@ Assumptions about the disk:
 1. After a datasync, the content and size of the file are durable. After `sync_directory`, its file names are durable.
 2. Before that, each 512-byte sector of a write may be old or new, in any order. Each file name may be old or new. A
    rename is atomic.
-3. A write does not damage sectors that it does not touch. Drives with 4 KiB physical sectors therefore need what SQLite
-   calls "powersafe overwrite".
+3. A write does not damage sectors that it does not change. A commit writes the start of its 4 KiB block again, with the
+   same bytes. Drives with 4 KiB physical sectors therefore need what SQLite calls "powersafe overwrite".
 4. A CRC-32C detects accidental damage. It does not protect against deliberate changes.
 
 Known limitations:

@@ -29,7 +29,7 @@ from millstream.checksum import crc32c
 from millstream.wal.errors import CorruptionError
 from millstream.wal.filesystem import Buffer
 
-# Frames start on sector boundaries. A write therefore never touches a sector with acknowledged entries, and a search
+# Frames start on sector boundaries. A write therefore never changes a sector with acknowledged entries, and a search
 # for frames after damage only checks the start of each sector.
 SECTOR_BYTES = 512
 FRAME_MAGIC = b"MSWF"
