@@ -111,6 +111,7 @@ class Collector:
         self._size_bytes = 0
         self._copied_bytes = 0
         self._missing_bytes = 0
+        self._is_filled = False
         self._remote_reads: list[RemoteRead] = []
         self._cold: ColdRead | None = None
 
@@ -118,6 +119,7 @@ class Collector:
         """Read the partitions with news. Returns None if the fetch must wait for more."""
         limits, session = self.limits, self.session
         self._size_bytes, self._copied_bytes, self._missing_bytes = 0, 0, limits.min_bytes
+        self._is_filled = False
         found: Found = {}
         view = limits.version, self._is_committed, self._choose_replica, self._consumer.permissions()
         for target in session.to_read(view):
@@ -229,7 +231,7 @@ class Collector:
     def _add_records(self, data: PartitionData, partition: Partition, request: FetchPartition, end_offset: int) -> bool:
         """Returns whether the partition has more records below `end_offset` than this response can take."""
         limits, offset, log = self.limits, request.fetch_offset, partition.log
-        remaining = limits.max_bytes - self._size_bytes
+        remaining = 0 if self._is_filled else limits.max_bytes - self._size_bytes
         max_bytes = request.partition_max_bytes if request.partition_max_bytes < remaining else max(0, remaining)
         at_least_one = not self._size_bytes if limits.version >= AT_LEAST_ONE_BATCH_MIN_VERSION else remaining > 0
         if data.preferred_read_replica >= 0:
@@ -252,6 +254,8 @@ class Collector:
         is_full = next_offset < end_offset and size + self._size_bytes > 0
         # Kafka would fill the limit with a part of the next batch, and count that for `min_bytes`.
         self._missing_bytes -= max(size, max_bytes) if is_full else size
+        # That part would leave no space for other partitions. After a long read, it is not worth looking into each.
+        self._is_filled |= is_full and max_bytes == remaining and size >= STORED_BYTES_MIN
         return is_full
 
     def _attempt(self, partition: Partition, read: Callable[[], T]) -> T:

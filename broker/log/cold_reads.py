@@ -18,7 +18,7 @@ from typing import TypeVar
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.log.disk import Disk, NotCached
 from millstream.broker.platform.core_sharing import run_on_any_core
-from millstream.broker.platform.page_cache import CachedRegions
+from millstream.broker.platform.page_cache import CachedRegions, load_without_copy
 from millstream.wal import Filesystem
 
 T = TypeVar("T")
@@ -32,6 +32,9 @@ BLOCK_BYTES_MAX = 256 * 1024 * 1024
 # After this many loads, a read is completed on the event loop.
 LOADS_MAX = 1000
 CHUNK_BYTES = 1024 * 1024
+# A load of this size avoids the copy, and includes further bytes, so that the next reads need no thread.
+LONG_BYTES_MIN = 512 * 1024
+AHEAD_BYTES = 2 * 1024 * 1024
 
 _REGIONS = CachedRegions()
 
@@ -61,6 +64,8 @@ class ColdRead:
         """Bring the bytes into the cache that the last attempt has missed. The future never fails."""
         assert self._missing is not None, "an attempt has raised NotCached"
         filesystem, path, start, end = self._missing
+        if end - start >= LONG_BYTES_MIN:
+            end += AHEAD_BYTES
         loads = self._loads_of.get(path, 0)
         block_bytes = min(BLOCK_BYTES_MIN << loads, BLOCK_BYTES_MAX)
         start, end = start - start % BLOCK_BYTES_MIN, end + -end % block_bytes
@@ -113,5 +118,7 @@ def _threads() -> ThreadPoolExecutor:
 def _load(filesystem: Filesystem, path: str, start: int, end: int) -> None:
     # The next attempt meets the same error and reports it, unless the log no longer has this file.
     with suppress(OSError), closing(filesystem.open(path)) as file:
+        if end - start >= LONG_BYTES_MIN and (descriptor := file.descriptor()) is not None:
+            start += load_without_copy(descriptor, start, end - start)
         for position in range(start, min(end, file.size()), CHUNK_BYTES):
             file.pread(min(CHUNK_BYTES, end - position), position)

@@ -28,8 +28,8 @@ DOUBTED_MAX = 4
 _HEADER = Struct(">qiibI2xi")  # base offset, length, leader epoch, magic, checksum, last offset delta
 
 
-def confirmed_bytes(log: CheckedLog, segment: Segment, position: int, offset: int, max_bytes: int) -> int:
-    """Returns the size of the batches with intact headers that a read of `offset` finds at `position`.
+def confirmed_bytes(log: CheckedLog, segment: Segment, position: int, offset: int, max_bytes: int) -> tuple[int, int]:
+    """Returns the size and end offset of the batches with intact headers that a read of `offset` finds at `position`.
 
     Only the first batch may exceed `max_bytes`. Raises CorruptionError if it is damaged, and StorageError."""
     expected = ExpectedSegment.of(log, segment)
@@ -38,23 +38,23 @@ def confirmed_bytes(log: CheckedLog, segment: Segment, position: int, offset: in
         # The search for `offset` may have passed a last batch whose base offset is too low.
         if offset < expected.end_offset and _is_damaged(segment, expected, position, position, offset):
             raise _damaged(segment, position)
-        return 0
+        return 0, offset
     if segment.disk.before_read is not None:
         announced = min(max_bytes + RECORD_BATCH_HEADER_SIZE, expected.size_bytes - position)
         segment.disk.before_read(segment.log_path, announced, position)
-    end = _confirmed_end(segment, expected, position, offset, position + max_bytes)
+    end, end_offset = _confirmed_end(segment, expected, position, offset, position + max_bytes)
     if end == position:
         raise _damaged(segment, position)
-    return end - position
+    return end - position, end_offset
 
 
-def _confirmed_end(segment: Segment, expected: ExpectedSegment, start: int, offset: int, limit: int) -> int:
+def _confirmed_end(segment: Segment, expected: ExpectedSegment, start: int, offset: int, limit: int) -> tuple[int, int]:
     """Hot path: runs for every old batch that is fetched. The records of large batches are not read."""
     pread, path, size_bytes, unpack = segment.disk.pread, segment.log_path, expected.size_bytes, _HEADER.unpack_from
     position, doubted, usual_epoch, epoch_end = start, 0, -1, -1
     chunk, chunk_start, last_at = pread(path, RECORD_BATCH_HEADER_SIZE, start), start, 0
     if len(chunk) < RECORD_BATCH_HEADER_SIZE:
-        return start
+        return start, offset
     following = unpack(chunk)
     for _ in range(BATCHES_MAX):
         base_offset, length, epoch, magic, crc, last_offset_delta = following
@@ -81,7 +81,7 @@ def _confirmed_end(segment: Segment, expected: ExpectedSegment, start: int, offs
                 break
             usual_epoch = epoch  # the log's epochs may be wrong or incomplete
         position, offset = end, next_offset
-    return position
+    return position, offset
 
 
 def _epoch_and_end(expected: ExpectedSegment, offset: int) -> tuple[int, int]:

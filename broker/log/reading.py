@@ -94,13 +94,16 @@ def read(
         if not whole_batches(header, end_offset, segment, position, max_bytes)[0]:
             segments.read_positions.remember(offset, segment, position)
             return ReadResult(b"", offset)
+    found = None
     if checked is not None:
-        available = confirmed_bytes(checked, segment, position, offset, min(available, max_bytes))
+        available, next_offset = confirmed_bytes(checked, segment, position, offset, min(available, max_bytes))
+        if available <= max_bytes and next_offset <= end_offset:
+            found = position + available, next_offset
     length = min(available, max_bytes)
     if length >= stored_bytes_min:
         if segments.disk.before_read is not None:
             segments.disk.before_read(segment.log_path, length, position)  # `sendfile` would wait for the disk, too
-        found = _stored_end(segment, position, position + length, end_offset)
+        found = found or _stored_end(segment, position, position + length, end_offset)
         if found is not None and found[0] - position >= stored_bytes_min:
             end, next_offset = found
             segments.read_positions.remember(next_offset, segment, end)

@@ -7,8 +7,11 @@ from __future__ import annotations
 
 import ctypes
 import mmap
+import os
+import sys
 import time
 from collections.abc import Hashable
+from contextlib import suppress
 from functools import cache
 
 _MAP_FAILED = ctypes.c_void_p(-1).value
@@ -52,6 +55,14 @@ def is_cached(descriptor: int, position: int, length: int) -> bool:
     has_failed = libc.mincore(address, length, ctypes.byref(ctypes.c_char.from_buffer(pages)))
     libc.munmap(address, length)
     return not has_failed and 0 not in pages.translate(_LOWEST_BIT)
+
+
+def load_without_copy(descriptor: int, position: int, length: int) -> int:
+    """Wait until bytes of a file are in the page cache. Returns how many: 0 where that needs a read, as on macOS."""
+    if sys.platform == "linux":
+        with suppress(OSError), open(os.devnull, "wb", buffering=0) as nowhere:
+            return os.sendfile(nowhere.fileno(), descriptor, position, length)
+    return 0
 
 
 @cache

@@ -76,3 +76,10 @@ def test_fetch_is_answered_when_the_leader_epoch_changes(client) -> None:
     client.send(min_bytes=1000, max_wait_ms=LONG_MS)
     client.node.lead(KEY)
     assert client.receive()[KEY].error == ErrorCode.FENCED_LEADER_EPOCH
+
+
+def test_other_partitions_wait_for_the_next_fetch_when_a_long_read_fills_the_response(client) -> None:
+    for key, size_bytes in (KEYS[0], 600_000), (KEYS[0], 600_000), (KEY, 1):
+        write(client, key, size_bytes)
+    assert [key for key, part in client.fetch().items() if part.records] == [KEYS[0]]
+    assert {key for key, part in client.fetch().items() if part.records} == {KEYS[0], KEY}

@@ -139,6 +139,14 @@ def test_consecutive_stored_slices_contain_the_complete_compacted_log() -> None:
     assert slices > 3
 
 
+def test_old_batch_is_a_stored_slice_when_only_one_fits() -> None:
+    on_disk = filled(count=3, size=4000)
+    on_disk.restart()
+    is_stored, data, plain = both_ways(on_disk, 1, 5000, 3)
+    assert is_stored
+    assert data == plain
+
+
 def test_read_after_a_stored_slice_needs_no_index_lookup() -> None:
     on_disk = filled()
     first = read(on_disk, 0)
