@@ -48,6 +48,8 @@ class ConnectionSession(FetchSession):
         self._by_topic: dict[bytes, list[_Part]] = {}
         # The targets by their topic and their `encoded_request`.
         self._by_request: dict[str | bytes, dict[bytes, FetchTarget]] = {}
+        # The first bytes of the topic that has changed last, and its name or id.
+        self._last_topic: tuple[bytes, str | bytes] = b"", ""
 
     def replace_partitions(self, request: SplitFetch) -> Steps[bool]:
         """Adopt the partitions of a request.
@@ -76,12 +78,14 @@ class ConnectionSession(FetchSession):
     def _changed_topic(self, encoded: bytes) -> Steps[list[_Part] | None]:
         layout = self._layout
         try:
-            topic, split = layout.name_of(encoded), layout.split_topic(encoded)
+            if (split := layout.split_topic(encoded)) is None:
+                return None
+            head, partitions = split
+            if head != self._last_topic[0]:
+                self._last_topic = head, layout.name_of(head)
         except ProtocolError:
             return None
-        if split is None:
-            return None
-        head, partitions = split
+        topic = self._last_topic[1]
         known = self._by_request.setdefault(topic, {})
         targets: list[Any] = list(map(known.get, partitions))
         for index in _places(map(not_, targets)):
