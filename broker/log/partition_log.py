@@ -453,7 +453,8 @@ class PartitionLog:
 
     def read_newest(self, offset: int, end_offset: int, max_bytes: int) -> bytes | None:
         """Fast path of `read`: all batches in [offset, end_offset) from memory. None if the caller must use `read`."""
-        if offset < self.log_start_offset:
+        # Records before the last checkpoint come from the segments, so that a reader notices a damage there.
+        if offset < self.log_start_offset or offset < self.recovery.offset:
             return None
         return self.segments.newest_writes.read(offset, end_offset, max_bytes)
 

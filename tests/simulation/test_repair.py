@@ -202,7 +202,8 @@ def test_lost_page_is_filled_from_two_replicas_that_each_lack_a_part_of_it():
 
 @pytest.mark.essential
 def test_segment_that_the_disk_cannot_read_is_repaired_when_a_consumer_needs_it():
-    cluster, leader, *_ = start()
+    cluster, leader, *_ = start(CHECKPOINTS)
+    cluster.world.run_for(3)  # until the checkpoint, the consumer would get the records from memory
     path = log_of(leader).segments[1].log_path
     expected = fetch(cluster, leader, 40).records
 
