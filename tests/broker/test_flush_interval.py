@@ -54,6 +54,7 @@ def test_interval_in_messages_counts_records_not_writes() -> None:
     asyncio.run(scenario())
 
 
+@pytest.mark.exhaustive
 def test_appends_wait_for_the_disk_when_too_many_bytes_are_unsynced() -> None:
     """Acknowledgements from the page cache do not slow producers down. Above the limit, producers must wait for the
     disk."""

@@ -254,6 +254,7 @@ async def test_admin_client_manages_topics_configs_groups_and_records(broker: Br
     await admin.close()
 
 
+@pytest.mark.exhaustive
 @with_event_loop
 async def test_produce_fails_when_the_topic_is_unknown_and_auto_creation_is_off(topic: str, start_broker: Any) -> None:
     running = start_broker({"auto.create.topics.enable": "false"})

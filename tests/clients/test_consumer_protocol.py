@@ -69,7 +69,6 @@ def test_group_follows_a_regular_expression_and_new_partitions(members: Members,
     members.until(lambda: members.cover(8))
 
 
-@pytest.mark.essential
 def test_describe_groups_returns_the_members(members: Members, broker: BrokerProcess) -> None:
     members.join("a")
     members.join("b")

@@ -54,7 +54,6 @@ def member_process(bootstrap: str, group: str, **settings: object) -> Iterator[l
             process.kill()
 
 
-@pytest.mark.essential
 def test_partitions_are_reassigned_when_their_member_is_killed(limited_broker: BrokerProcess, topic: str) -> None:
     create_topic(limited_broker.bootstrap, topic, 6)
     with Members(limited_broker.bootstrap, topic, topic, **SHORT) as members:

@@ -89,6 +89,7 @@ def test_idempotent_producer_stores_each_record_once_and_in_order(
     assert [int(record.value) for record in take(clients.consumer(topic), 300)] == list(range(300))
 
 
+@pytest.mark.exhaustive
 def test_large_fetches_return_unchanged_records(clients: Clients, topic: str) -> None:
     """Large responses are sent directly from segment files. The client checks the CRC of every batch."""
     values: list[bytes | None] = [b"%d-" % number * (1 + number % 300) for number in range(4000)]

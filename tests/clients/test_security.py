@@ -94,6 +94,7 @@ def test_large_records_pass_through_tls(secure: SecureBroker, topic: str) -> Non
         consumer.close()
 
 
+@pytest.mark.exhaustive
 def test_certificate_is_needed_where_the_listener_asks_for_it(secure: SecureBroker, topic: str) -> None:
     settings = {
         "bootstrap.servers": secure.addresses["MUTUAL"],
@@ -124,6 +125,7 @@ def test_librdkafka_is_refused_with_a_wrong_password(secure: SecureBroker, mecha
         admin.poll(0.1)
 
 
+@pytest.mark.exhaustive
 def test_librdkafka_logs_in_with_a_token(secure: SecureBroker, topic: str) -> None:
     def token(_: str) -> tuple[str, float]:
         now = time.time()

@@ -99,6 +99,7 @@ def test_transaction_is_aborted_after_its_timeout(broker: BrokerProcess, topic: 
     reader.close()
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("committed", [True, False])
 def test_open_transaction_survives_a_crash_of_the_broker(
     start_broker: StartBroker, topic: str, committed: bool

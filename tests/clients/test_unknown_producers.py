@@ -120,6 +120,7 @@ def test_records_arrive_in_order_when_the_first_batch_is_refused(cluster, topic,
     assert stored(cluster, topic) == earlier + VALUES
 
 
+@pytest.mark.exhaustive
 def test_batches_that_a_worker_validates_wait_for_the_first_one(cluster, topic):
     cluster.create_topic(topic)
     values = [value * 9_000_000 for value in VALUES[:3]]

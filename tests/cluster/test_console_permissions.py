@@ -112,6 +112,7 @@ def test_change_is_complete_and_the_next_one_refused_when_it_exceeds_a_quota(clu
     tenant.change(f"{path}/{name}", **form)
 
 
+@pytest.mark.exhaustive
 def test_visitor_sees_only_the_permitted_transactions_of_all_nodes(cluster: SecuredCluster) -> None:
     admin, topics = cluster.console("admin"), [cluster.create("paid", 1), cluster.create("unpaid", 1)]
     producers = []

@@ -122,7 +122,6 @@ def test_node_moves_its_leadership_before_it_stops(cluster: ClusterProcess, topi
     wait_until_led_without(witness, topic, controller)
 
 
-@pytest.mark.essential
 def test_all_topics_exist_after_all_nodes_were_killed_at_once(cluster: ClusterProcess, topic: str) -> None:
     names = [f"{topic}-{i}" for i in range(20)]
     assert [create(connect(cluster, 1 + i % 3), name) for i, name in enumerate(names)] == [ErrorCode.NONE] * 20

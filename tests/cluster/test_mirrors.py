@@ -77,7 +77,6 @@ def test_copy_continues_after_restarts_of_both_sides(
     assert stored_batches(target.bootstrap, "orders") == stored_batches(source.bootstrap, "orders")
 
 
-@pytest.mark.essential
 def test_clients_cannot_write_to_a_copy_until_it_is_promoted(mirrored: Mirrored) -> None:
     deliver(producer(mirrored.source), "orders", [{"value": b"1"}, {"value": b"2"}])
     mirrored.copy("orders")

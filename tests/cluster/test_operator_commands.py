@@ -72,7 +72,6 @@ def replicas(millstream: Run, topic: str) -> list[list[int]]:
     return [partition["replicas"] for partition in described["partitions"]]
 
 
-@pytest.mark.essential
 def test_health_names_the_worst_problem_of_each_partition(cluster: ClusterProcess, millstream: Run) -> None:
     millstream("topics", "create", "three", "--partitions", "1")
     millstream("topics", "create", "two", "--partitions", "1", "-r", "2")
@@ -202,7 +201,6 @@ def start_move(cluster: ClusterProcess, topic: str, replicas: list[int]) -> None
         reassign(client, {(topic, 0): replicas})
 
 
-@pytest.mark.essential
 def test_preferred_and_unclean_leaders_are_elected(
     cluster: ClusterProcess, millstream: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -111,6 +111,7 @@ def test_user_has_the_same_permissions_on_every_node(cluster: SecuredCluster) ->
     assert create("alice", cluster.addresses[0], "web-late") == ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
+@pytest.mark.exhaustive
 def test_transaction_over_several_nodes_works_with_the_permissions_of_its_client(cluster: SecuredCluster) -> None:
     """Nodes verify partitions and write markers for the client, who may do neither."""
     admin = AdminClient(settings_of("admin", cluster.addresses[0]))

@@ -89,7 +89,6 @@ AVRO = '{"type": "record", "name": "Order", "fields": [{"name": "id", "type": "l
 JSON = '{"title": "Order", "type": "object", "properties": {"id": {"type": "integer"}}}'
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("kind", ["avro", "json", "protobuf"])
 def test_records_of_confluents_serializers_are_read_by_other_clients_and_the_console(
     cluster: millstream.Cluster, kind: str

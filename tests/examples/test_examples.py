@@ -41,6 +41,7 @@ def test_help_names_the_arguments(name: str) -> None:
     assert "HOST:PORT" in run(f"{name}.py", "--help")
 
 
+@pytest.mark.exhaustive
 def test_produce_and_consume_prints_the_records_it_wrote(broker: BrokerProcess) -> None:
     assert run("produce_and_consume.py", broker.bootstrap).splitlines()[-1] == "offset 9: hello 9"
 
@@ -50,6 +51,7 @@ def test_consumer_group_reassigns_all_partitions_when_a_member_leaves(broker: Br
     assert run("consumer_group.py", broker.bootstrap).splitlines()[-1] == "second has partitions [0, 1, 2, 3]"
 
 
+@pytest.mark.exhaustive
 def test_job_queue_delivers_failed_jobs_again(broker: BrokerProcess) -> None:
     assert run("job_queue.py", broker.bootstrap).endswith("3 jobs failed once, and all were done in the end\n")
 

@@ -61,6 +61,7 @@ def test_simulation_is_deterministic_when_the_seed_is_the_same() -> None:
     assert one.histories == other.histories
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_scenarios_include_all_kinds_of_operations() -> None:
     """The invariants are meaningful only if the scenarios include all these operations."""

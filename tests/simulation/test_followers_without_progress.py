@@ -82,6 +82,7 @@ def test_last_follower_leaves_early_only_if_producers_gain_by_it(start, minimum,
     assert len(assigned(leader).isr) == minimum
 
 
+@pytest.mark.exhaustive
 def test_no_follower_leaves_when_all_disks_are_slow(start):
     cluster, leader, _ = start(min_insync_replicas=1)
     before = assigned(leader)
@@ -94,6 +95,7 @@ def test_no_follower_leaves_when_all_disks_are_slow(start):
     assert assigned(leader) == before
 
 
+@pytest.mark.exhaustive
 def test_partition_has_a_connection_of_its_own_while_it_catches_up(start):
     cluster, leader, follower = start(replica_fetch_max_bytes=100)
     create_topic(cluster, "idle", [leader.node_id, follower.node_id])

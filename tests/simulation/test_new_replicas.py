@@ -88,6 +88,7 @@ def test_new_replica_has_no_deleted_record_because_it_copies_again_when_its_lead
     cluster.world.close()
 
 
+@pytest.mark.exhaustive
 def test_new_replica_has_no_open_transaction_when_its_leader_changes() -> None:
     """Consumers of committed records would wait for ever for the end of the transaction. Or they would see its records,
     if the same producer commits its next transaction."""

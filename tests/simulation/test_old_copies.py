@@ -86,6 +86,7 @@ def has_newer_topic(broker: SimulatedBroker) -> bool:
     return broker.image.topic("newer") is not None
 
 
+@pytest.mark.exhaustive
 def test_newest_metadata_wins_when_most_controllers_run_on_old_copies() -> None:
     cluster = cluster_with_topic()
     restore_old_copies(cluster)

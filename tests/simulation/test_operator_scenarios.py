@@ -139,7 +139,6 @@ def test_replica_without_its_directory_does_not_lead_while_a_complete_one_exists
     assert_has_all_records(cluster, written)
 
 
-@pytest.mark.essential
 def test_stopped_replica_stays_in_sync_when_its_leader_stopped_as_well() -> None:
     """The next controller starts before the leader has registered again."""
     cluster, written = written_cluster()

@@ -389,7 +389,6 @@ def test_repair_is_completed_after_a_crash_at_any_step(is_compacted, step):
     cluster.world.close()
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("field", ["magic", "length, a little", "base offset, lower or higher"])
 def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field):
     cluster, leader, follower, _ = start(CHECKPOINTS)
@@ -403,7 +402,6 @@ def test_replica_is_repaired_when_the_start_after_a_kill_finds_the_damage(field)
     cluster.world.close()
 
 
-@pytest.mark.essential
 def test_large_append_that_is_damaged_before_a_checkpoint_is_repaired_after_a_kill():
     """The journal does not have its records."""
     cluster, leader, follower, _ = start(batches=0)

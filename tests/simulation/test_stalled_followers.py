@@ -27,6 +27,7 @@ def start():
     return cluster, leader, follower
 
 
+@pytest.mark.exhaustive
 def test_follower_is_reported_while_it_cannot_store_records(caplog):
     cluster, leader, follower = start()
     follower.machine.disk.fail("write", errno.ENOSPC, path_part=f"{TOPIC}-0", times=-1)

@@ -83,6 +83,7 @@ def test_records_stay_and_health_names_the_node_when_its_clock_is_wrong(choose, 
     world.close()
 
 
+@pytest.mark.exhaustive
 def test_followers_delete_old_records_only_after_their_leader():
     cluster = cluster_with_topic(SHORT_RETENTION)
     world, leader = cluster.world, leader_of(cluster)

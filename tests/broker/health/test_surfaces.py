@@ -41,6 +41,7 @@ def said_by(node, capfd):
     return {"command": command, "console": get(node, "/")[1], "metrics": "\n".join(problems)}
 
 
+@pytest.mark.exhaustive
 def test_expired_certificate_is_reported_from_the_start(tmp_path, capfd):
     certificate = tmp_path / "node.pem"
     now = datetime.now(UTC)

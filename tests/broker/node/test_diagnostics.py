@@ -67,6 +67,7 @@ def test_signal_writes_stacks_and_state_but_no_records(start_broker: StartBroker
     assert broker.stop() == 0
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_signal_writes_stacks_when_the_event_loop_hangs(tmp_path: Path) -> None:
     command = [sys.executable, "-c", HANGING_BROKER, str(tmp_path)]

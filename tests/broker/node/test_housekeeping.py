@@ -62,6 +62,7 @@ def segments(broker: BrokerProcess, topic: str) -> list[Path]:
     return sorted((broker.data_directory / f"{topic}-0").glob("*.log*"))
 
 
+@pytest.mark.exhaustive
 def test_compaction_keeps_the_latest_value_of_each_key_at_its_offset(start_broker: StartBroker) -> None:
     broker = start_broker(QUICK)
     create(
@@ -126,6 +127,7 @@ def test_retention_by_size_deletes_old_segments_and_their_files(start_broker: St
     assert read_all(broker, "trimmed") == found
 
 
+@pytest.mark.exhaustive
 def test_growing_journal_continues_in_a_prepared_segment(start_broker: StartBroker) -> None:
     broker = start_broker({**QUICK, "journal.profile": "low", "log.flush.offset.checkpoint.interval.ms": "600000"})
     create(broker, "state", {})

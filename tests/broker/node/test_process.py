@@ -36,6 +36,7 @@ def received(manager: socket.socket, state: str) -> list[str]:
     return messages
 
 
+@pytest.mark.exhaustive
 def test_node_reports_its_start_its_event_loop_and_its_stop(
     manager: socket.socket, start_broker: StartBroker, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -190,6 +190,7 @@ def test_iterations_do_not_show_whether_the_user_exists() -> None:
     assert [asyncio.run(iterations(user)) for user in ("alice", "nobody")] == [b"i=8192"] * 2
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_salt_of_an_unknown_user_stays_the_same_after_a_restart(tmp_path: Path) -> None:
     """As that of a real user. Otherwise a client could find out which users exist."""

@@ -66,6 +66,7 @@ def test_setting_reverses_the_decision_about_a_token(tmp_path, name, value, clai
     assert asyncio.run(decide({name: value})) is is_accepted
 
 
+@pytest.mark.exhaustive
 def test_withdrawn_key_is_forgotten_at_the_next_refresh(tmp_path):
     async def scenario():
         with key_source(tmp_path / "keys", {"sasl.oauthbearer.jwks.endpoint.refresh.ms": "1000"}) as source:

@@ -53,6 +53,7 @@ def test_modules_that_are_looked_for_exist() -> None:
     assert all(find_spec(f"millstream.broker.{name}") for name in OF_MILLSTREAM)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_idle_node_has_not_imported_what_few_clients_need(tmp_path: Path) -> None:
     settings = [f"log.dirs={tmp_path / 'data'}", "listeners=PLAINTEXT://127.0.0.1:0", "admin.port=0"]

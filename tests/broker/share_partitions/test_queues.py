@@ -71,6 +71,7 @@ def _bootstrap(cluster: millstream.Cluster, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setenv("MILLSTREAM_BOOTSTRAP_SERVERS", cluster.bootstrap)
 
 
+@pytest.mark.exhaustive
 def test_long_poll_ends_when_the_delayed_job_is_due(cluster: millstream.Cluster) -> None:
     jobs = Jobs(cluster, "images")
     jobs.write((b"next hour", HOUR_MS), (b"now", None))
@@ -84,6 +85,7 @@ def test_long_poll_ends_when_the_delayed_job_is_due(cluster: millstream.Cluster)
     assert stored == [b"next hour", b"now", b"soon"]
 
 
+@pytest.mark.exhaustive
 def test_jobs_for_later_do_not_stop_a_job_for_now_and_survive_a_restart(
     cluster: millstream.Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -151,6 +151,7 @@ def test_dead_letters_are_those_of_kafka(jobs: Jobs) -> None:
     jobs.wait_until_finished(5)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("ending", ["the lock expires", "the member leaves"])
 def test_record_becomes_a_dead_letter_after_two_deliveries_without_a_result(jobs: Jobs, ending: str) -> None:
     create_topic(jobs.bootstrap, jobs.queue, configs=QUEUE_CONFIGS)

@@ -174,7 +174,6 @@ def test_each_partition_has_the_metrics_that_boards_for_kafka_use(cluster: mills
     cluster.start(3)
 
 
-@pytest.mark.essential
 def test_metrics_have_the_findings_of_cluster_health(
     cluster: millstream.Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -120,6 +120,7 @@ def state(admin: ConsoleClient) -> list[object]:
     ]
 
 
+@pytest.mark.exhaustive
 def test_pages_have_all_secrets_for_a_super_user(url: str) -> None:
     pages = addresses(console)
     assert {path.split("/")[1] for path in pages} == CONSOLE_PATHS

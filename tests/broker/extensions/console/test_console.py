@@ -187,6 +187,7 @@ def test_first_visitor_learns_which_node_did_not_answer_when_there_is_no_control
     assert "node 2" in " ".join(topics["notes"])
 
 
+@pytest.mark.exhaustive
 def test_newest_messages_are_found_behind_the_gaps_of_compaction(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
@@ -465,6 +466,7 @@ def test_topic_list_has_the_retention_in_effect(cluster: millstream.Cluster, con
     assert "60 min or 1.0 GB" in console.page("/topics?filter=kept-")
 
 
+@pytest.mark.exhaustive
 def test_topic_list_has_the_rate_of_the_whole_cluster_from_the_second_visit_on(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:
@@ -526,6 +528,7 @@ def test_committed_message_is_not_marked_when_the_page_begins_at_an_abort_marker
     assert (message["value"]["text"], message["transaction"]) == ("committed", None)
 
 
+@pytest.mark.exhaustive
 def test_messages_of_open_and_aborted_transactions_are_marked(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:

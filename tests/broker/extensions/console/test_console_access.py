@@ -39,6 +39,7 @@ def test_tls_of_the_admin_port_needs_the_certificate_of_a_listener() -> None:
         why_not("admin.ssl.enable=true")
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_console_is_not_imported_before_the_first_visit() -> None:
     code = (

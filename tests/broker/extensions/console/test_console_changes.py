@@ -168,6 +168,7 @@ def test_group_is_deleted_after_typing_its_name_as_it_is_shown(
     assert console.refusal("/groups/odd%E2%80%AEname")[0] == 404
 
 
+@pytest.mark.exhaustive
 def test_start_offset_of_a_share_group_is_changed(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("jobs", partitions=1)
     produce(cluster, "jobs", 3)

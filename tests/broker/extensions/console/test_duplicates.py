@@ -22,6 +22,7 @@ def messages(cluster: millstream.Cluster, topic: str, partition: int, count: int
     return [(each.key(), each.value(), each.headers(), each.timestamp()) for each in found]
 
 
+@pytest.mark.exhaustive
 def test_duplicate_has_the_settings_and_all_committed_messages(
     cluster: millstream.Cluster, console: ConsoleClient
 ) -> None:

@@ -45,6 +45,7 @@ def test_wrong_wishes_are_refused_with_what_to_type(console: ConsoleClient) -> N
     assert "replicas must look like" in console.refusal("/moves", {"replicas": "1"})[1]
 
 
+@pytest.mark.exhaustive
 def test_moves_keep_to_a_limit_that_ends_with_them(cluster: millstream.Cluster, console: ConsoleClient) -> None:
     cluster.create_topic("slow", partitions=1, replication_factor=1)
     [source] = console.view("/topics/slow")["partitions"][0]["replicas"]

@@ -87,7 +87,6 @@ def compare_again(mirror):
 # --- incoming ---
 
 
-@pytest.mark.essential
 def test_source_that_builds_its_batches_for_each_fetch_is_copied(mirror, here, other):
     def rebuild(request, ask):
         """Each batch begins two records before the offset that was asked for."""

@@ -182,7 +182,6 @@ def topic_partitions(node: BrokerProcess, topic: str) -> int:
     return count
 
 
-@pytest.mark.essential
 def test_settings_and_acls_follow_the_source(
     source: BrokerProcess, target: BrokerProcess, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -103,7 +103,6 @@ def spoil(records):
     return [record for record in records if record.key != b"160"]
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_copy_with_a_changed_and_a_missing_record(policy, mirror, other):
     create_topic(other.direct, mirror.name, configs={"cleanup.policy": policy})

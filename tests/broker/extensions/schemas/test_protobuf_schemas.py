@@ -142,6 +142,7 @@ def test_errors_of_protoc_are_reported() -> None:
         parse_protobuf('syntax = "proto3";', {"../item.proto": ""})
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_compatibility_follows_the_numbers_of_fields() -> None:
     item = 'syntax = "proto3"; message Item { %s name = 1; }'

@@ -75,7 +75,6 @@ def partition_counts(bootstrap):
     return {name: len(topic.partitions) for name, topic in topics.items()}
 
 
-@pytest.mark.essential
 @pytest.mark.parametrize("processes", ["1", "2"])
 def test_ready_node_has_the_file_and_a_restart_writes_no_record_again(processes, file, tmp_path):
     settings = {"setup.file": str(file), "processes": processes}

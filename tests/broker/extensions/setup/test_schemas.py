@@ -53,6 +53,7 @@ schemas:
     assert apply(cluster, text).out == ""
 
 
+@pytest.mark.exhaustive
 def test_schemas_of_all_types_are_registered_once(apply, cluster, registry):
     Path("a.proto").write_text('syntax = "proto3";\r\nmessage A { int64 id = 1; }\r\n')
     Path("b.proto").write_text('syntax = "proto3";\nimport "a.proto";\nmessage B { A a = 1; }\n')

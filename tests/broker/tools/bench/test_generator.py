@@ -62,6 +62,7 @@ def test_cpu_use_is_reported_for_every_process(mode: str) -> None:
     assert result.generator_busy_share >= max(worker["loop_share"] for worker in result.workers)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_run_ends_early_when_should_stop_returns_true() -> None:
     with WireServer() as server:
@@ -161,6 +162,7 @@ def test_librdkafka_open_loop_does_not_spin(monkeypatch: pytest.MonkeyPatch) -> 
     assert producer._producer.polls < 10 * account["sent"] + 100
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_first_interrupt_ends_the_run_with_a_result() -> None:
     class Interrupts(SilentObserver):

@@ -198,6 +198,7 @@ def test_metadata_mode_deletes_topics_of_failed_operations() -> None:
     assert (result.total_messages, result.errors) == (5, {str(int(ErrorCode.INVALID_RECORD)): 1})
 
 
+@pytest.mark.exhaustive
 def test_metadata_mode_does_not_count_the_warm_up(monkeypatch: pytest.MonkeyPatch) -> None:
     counted = _SharedState.reset
     created_before = 0

@@ -25,6 +25,7 @@ def imported_by(code: str) -> set[str]:
     return set(names)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_broker_imports_no_other_command_and_no_typer() -> None:
     """They would slow down the start and stay in the broker's memory."""
@@ -44,6 +45,7 @@ def test_broker_imports_no_other_command_and_no_typer() -> None:
     assert not imported & {"typer", "pydantic", "rich", "confluent_kafka"}
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 @pytest.mark.parametrize("arguments", [["--help"], ["topics", "list", "--help"]], ids=" ".join)
 def test_other_commands_are_not_imported(arguments: list[str]) -> None:

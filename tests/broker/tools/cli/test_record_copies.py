@@ -77,6 +77,7 @@ def test_other_lines_are_refused_with_a_reason(line: bytes, reason: str) -> None
     assert reason in str(refused.value)
 
 
+@pytest.mark.exhaustive
 @settings(max_examples=15)
 @given(st.lists(records, min_size=1, max_size=20))
 def test_copied_topic_is_equal(

@@ -44,7 +44,6 @@ def accepts_connections(address: str) -> bool:
     return True
 
 
-@pytest.mark.essential
 def test_records_survive_when_their_leader_is_killed(cluster: millstream.Cluster, topic: str) -> None:
     cluster.create_topic(topic, partitions=1)
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
@@ -177,7 +176,6 @@ def test_invalid_setting_is_named() -> None:
         millstream.Cluster(settings={"num.partitions": "many"}).start()
 
 
-@pytest.mark.essential
 def test_node_that_cannot_start_says_why_in_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(millstream.ClusterError, match=r"node 1 did not start: .*is a file"):
