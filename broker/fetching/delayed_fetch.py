@@ -143,7 +143,7 @@ class FetchWait(Deferred):
 def first_steps(steps: Steps[T], version: int) -> T | Steps[T]:
     """Returns the result of a fetch that is short, as most are. Otherwise returns the rest, to be run in slices."""
     try:
-        # The conversion to an old record format has long steps.
+        # Old versions always run in slices, because converting their records is slow.
         for _ in range(STEPS_AT_ONCE if version >= RECORD_BATCH_MIN_VERSION else 0):
             if (future := next(steps)) is not None:
                 return _after(future, steps)

@@ -189,7 +189,7 @@ class LogSegments(Sequence[Segment]):
         return found
 
     def forget_reads(self) -> None:
-        """Drop what is kept for readers. Call it at every change of the segments that is not an append."""
+        """Clear the cached read positions and writes. Call it at every change of the segments, except appends."""
         self.read_positions.clear()
         self.newest_writes.clear()
 

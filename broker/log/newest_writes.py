@@ -17,7 +17,7 @@ from millstream.broker.log.disk import Buffer
 KEPT_BYTES_MAX = 8 * 1024 * 1024
 # The size of Python's objects for one kept write.
 OVERHEAD_BYTES = 320
-# A reader that is further behind reads the segments. If all readers of a log are, the log stops keeping its writes.
+# A reader that lags by more than this reads the segments. A log stops keeping its writes when all its readers do.
 BEHIND_BYTES_MAX = 512 * 1024
 
 # (end offset, batches) by the log's end offset before the write.

@@ -24,7 +24,7 @@ REGIONS_KEPT_S = 0.1
 
 
 class CachedRegions:
-    """Saves a fast reader of cached files most calls of `is_cached`."""
+    """Remembers the answers of `is_cached` for a moment, so that fast readers need fewer system calls."""
 
     def __init__(self) -> None:
         self._regions: dict[tuple[Hashable, int], bool] = {}
