@@ -392,18 +392,22 @@ class BrokerLifecycle:
 
     async def _heartbeat(self) -> BrokerHeartbeatResponse:
         config, image = self._config(), self._publisher.image
+        own = image.brokers.get(self._node_id)
+        # The controller unfences a broker whose offset has reached its epoch. But the registration may lie at a later
+        # offset, and only an image that has it shows which lost replicas must be reported first.
+        is_caught_up = own is not None and own.broker_epoch == self._broker_epoch
+        offset = image.metadata_offset if is_caught_up else min(image.metadata_offset, self._broker_epoch - 1)
         request = BrokerHeartbeatRequest(
             broker_id=self._node_id,
             broker_epoch=self._broker_epoch,
-            current_metadata_offset=image.metadata_offset,
+            current_metadata_offset=offset,
             want_shut_down=self._wants_shut_down,
         )
         write_unreachable_leaders(request, self._unreachable_leaders)
-        if self._replica_files is not None and image.metadata_offset >= self._broker_epoch:
+        if self._replica_files is not None and is_caught_up:
             has_joined = self._joined.is_set()
             reports = self._replica_files.reports if has_joined else self._replica_files.reports_at_start
             write_replica_reports(request, reports(image))
-        own = image.brokers.get(self._node_id)
         if own is not None and own.machine is None:
             request.unknown_tagged_fields = with_machine(request.unknown_tagged_fields, config.broker_machine)
         if self._disk is not None:

@@ -98,7 +98,9 @@ def decide_registration(
     silent: Collection[int] = (),
     awaits_leaders: bool = False,
 ) -> tuple[list[MetadataRecord], int]:
-    """Returns the records and the broker epoch. The epoch is the offset of the registration in the metadata log.
+    """Returns the records and the broker epoch.
+
+    The epoch is the offset of the registration in the metadata log. It is lower after entries of Raft itself.
 
     `silent`: brokers that have sent nothing to this controller. They may have failed at the same time as the
     registering broker.
@@ -198,7 +200,7 @@ def decide_heartbeat(
 
     Raises KafkaError BROKER_ID_NOT_REGISTERED, STALE_BROKER_EPOCH."""
     broker = registered(image, heartbeat.node_id, heartbeat.broker_epoch)
-    # The epoch is the offset of the registration. A broker that has applied it knows all metadata before it.
+    # A broker reports an offset below its epoch until it has applied its registration, and all metadata before it.
     is_caught_up = heartbeat.metadata_offset >= broker.broker_epoch
     if heartbeat.wants_shut_down:
         return _decide_shutdown(image, broker, is_caught_up, silent, avoided)
