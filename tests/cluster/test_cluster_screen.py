@@ -6,7 +6,6 @@ import fcntl
 import os
 import pty
 import re
-import select
 import struct
 import subprocess
 import sys
@@ -19,6 +18,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.processes.confluent import deliver, producer
 from support.processes.ports import free_run_of_ports
+from support.waiting import is_readable
 
 PATIENCE_S = 90.0
 LINES, COLUMNS = 40, 120
@@ -61,7 +61,7 @@ class Terminal:
         deadline = time.monotonic() + PATIENCE_S
         while re.search(pattern, self.seen) is None:
             assert time.monotonic() < deadline, f"no {pattern!r} in:\n{self.seen[-3000:]}"
-            readable, _, _ = select.select([self.master], [], [], 1.0)
+            readable = is_readable(self.master, 1.0)
             if readable:
                 self.seen += ESCAPES.sub("", os.read(self.master, 1 << 16).decode(errors="replace"))
 
@@ -69,7 +69,7 @@ class Terminal:
         deadline = time.monotonic() + PATIENCE_S
         while self.process.poll() is None:
             assert time.monotonic() < deadline, "the process did not exit"
-            if select.select([self.master], [], [], 0.1)[0]:
+            if is_readable(self.master, 0.1):
                 os.read(self.master, 1 << 16)
         return self.process.returncode
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import select
 import signal
 import subprocess
 import sys
@@ -16,6 +15,7 @@ import pytest
 from support.processes.console_client import ConsoleClient
 from support.processes.ended import wait_until_ended
 from support.processes.ports import free_run_of_ports
+from support.waiting import is_readable
 
 from millstream.broker.client.connection import Connection
 from millstream.broker.client.errors import Unreachable
@@ -42,7 +42,7 @@ class Running:
                 stderr=stderr,
             )
         assert self.process.stdout is not None
-        readable, _, _ = select.select([self.process.stdout], [], [], PATIENCE_S)
+        readable = is_readable(self.process.stdout, PATIENCE_S)
         line = self.process.stdout.readline() if readable else b""
         assert line, f"the cluster did not become ready:\n{errors.read_text()}"
         self.ready = json.loads(line)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import selectors
 import time
 from collections.abc import Callable
 from typing import TypeVar
@@ -20,6 +21,13 @@ def wait_until(condition: Callable[[], T], what: str = "") -> T:
         assert time.monotonic() < deadline, f"not within {DEADLINE_S:.0f} s: {what or condition}"
         pause()
     return found
+
+
+def is_readable(file, timeout_s: float | None) -> bool:
+    """Unlike `select`, this works for descriptors above 1,023, which a worker reaches with its reserved ports."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(file, selectors.EVENT_READ)
+        return bool(selector.select(timeout_s))
 
 
 def pause() -> None:

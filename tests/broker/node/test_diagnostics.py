@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import select
 import signal
 import subprocess
 import sys
@@ -13,6 +12,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, Producer
 from support.processes.broker_process import BrokerProcess, StartBroker
+from support.waiting import is_readable
 
 from millstream.broker.node.diagnostics import ENTRIES_MAX, _limited
 
@@ -80,7 +80,7 @@ def test_signal_writes_stacks_when_the_event_loop_hangs(tmp_path: Path) -> None:
 
             log = b""
             while b"in hang_in_the_event_loop" not in log:
-                assert select.select([broker.stderr], [], [], DEADLINE_S)[0], log
+                assert is_readable(broker.stderr, DEADLINE_S), log
                 log += os.read(broker.stderr.fileno(), 65536)
         finally:
             broker.kill()

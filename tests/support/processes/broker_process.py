@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import json
-import select
 import signal
 import subprocess
 import sys
@@ -15,6 +14,7 @@ from typing import IO, Self
 
 from support.processes.broker_starter import RunningProcess, broker_starter
 from support.processes.ports import free_ports
+from support.waiting import is_readable
 
 READY_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 60.0
@@ -91,7 +91,7 @@ class BrokerProcess:
         assert process.stdout is not None
         deadline = time.monotonic() + READY_TIMEOUT_S
         while time.monotonic() < deadline:
-            readable, _, _ = select.select([process.stdout], [], [], deadline - time.monotonic())
+            readable = is_readable(process.stdout, deadline - time.monotonic())
             line = process.stdout.readline() if readable else b""
             if not line:
                 break

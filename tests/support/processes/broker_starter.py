@@ -102,7 +102,9 @@ class _ForkedProcess:
 
     def wait(self, timeout: float | None = None) -> int:
         if self._status is None:
-            if not select.select([self._ended], [], [], timeout)[0]:
+            poll = select.poll()  # `select` refuses descriptors above 1,023
+            poll.register(self._ended, select.POLLIN)
+            if not poll.poll(None if timeout is None else 1000 * timeout):
                 raise subprocess.TimeoutExpired("millstream", timeout or 0.0)
             self._ended.close()
             self._status = self._starter.ask({"ended": self.pid}, [])

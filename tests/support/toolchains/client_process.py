@@ -7,12 +7,13 @@ error, "message": ...}. The client logs to standard error, which is kept for fai
 from __future__ import annotations
 
 import json
-import select
 import subprocess
 import tempfile
 import time
 from dataclasses import dataclass
 from typing import Any
+
+from support.waiting import is_readable
 
 # Only a failing test reaches this.
 RESPONSE_TIMEOUT_S = 100.0
@@ -53,7 +54,7 @@ class ClientProcess:
         assert self._process.stdout is not None
         deadline = time.monotonic() + timeout_s
         while b"\n" not in self._received:
-            readable, _, _ = select.select([self._process.stdout], [], [], max(0.0, deadline - time.monotonic()))
+            readable = is_readable(self._process.stdout, max(0.0, deadline - time.monotonic()))
             chunk = self._process.stdout.read1(1 << 20) if readable else b""  # type: ignore[attr-defined]
             if not chunk:
                 self.close()
