@@ -69,7 +69,7 @@ TOPIC_PERMISSION = permission_of(ApiKey.FETCH, Resource.TOPIC)
 CURRENT_LEADER_MIN_VERSION = 12
 NODE_ENDPOINTS_MIN_VERSION = 16
 # A shorter request has so few partitions that decoding all of them is as fast as finding those that have changed.
-SPLIT_BYTES_MIN = 128
+SPLIT_BYTES_MIN = 192
 
 
 def split(version: int, frame: memoryview, position: int) -> SplitFetch | None:

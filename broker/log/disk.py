@@ -176,6 +176,13 @@ class Disk:
         except OSError as error:
             raise storage_error(error, "read", path) from error
 
+    def pread_cached(self, path: str, length: int, position: int) -> bytes:
+        """Like `pread`, for bytes that `before_read` has accepted in an earlier call."""
+        try:
+            return (self._files.get(path) or self._file(path)).pread(length, position)
+        except OSError as error:
+            raise storage_error(error, "read", path) from error
+
     def descriptor(self, path: str) -> int | None:
         """Returns the descriptor of the open file. It is valid only until another file is opened."""
         try:

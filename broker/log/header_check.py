@@ -50,7 +50,7 @@ def confirmed_bytes(log: CheckedLog, segment: Segment, position: int, offset: in
 
 def _confirmed_end(segment: Segment, expected: ExpectedSegment, start: int, offset: int, limit: int) -> tuple[int, int]:
     """Hot path: runs for every old batch that is fetched. The records of large batches are not read."""
-    pread, path, size_bytes, unpack = segment.disk.pread, segment.log_path, expected.size_bytes, _HEADER.unpack_from
+    pread, path, size_bytes, unpack = segment.disk.pread_cached, expected.path, expected.size_bytes, _HEADER.unpack_from
     position, doubted, usual_epoch, epoch_end = start, 0, -1, -1
     chunk, chunk_start, last_at = pread(path, RECORD_BATCH_HEADER_SIZE, start), start, 0
     if len(chunk) < RECORD_BATCH_HEADER_SIZE:
@@ -61,8 +61,10 @@ def _confirmed_end(segment: Segment, expected: ExpectedSegment, start: int, offs
         end, next_offset = position + LOG_OVERHEAD + length, base_offset + last_offset_delta + 1
         if magic != 2 or not position + RECORD_BATCH_HEADER_SIZE <= end <= size_bytes:
             break
-        if end > limit and position > start:
-            break
+        if end > limit:
+            if position > start:
+                break
+            pread = segment.disk.pread  # the next header lies behind the announced bytes
         if end - chunk_start > last_at:
             ahead = min(SCAN_CHUNK_BYTES, max(0, limit - end)) if length < PAGE_BYTES else 0
             chunk, chunk_start = pread(path, min(ahead + RECORD_BATCH_HEADER_SIZE, size_bytes - end), end), end

@@ -101,7 +101,7 @@ def read(
             found = position + available, next_offset
     length = min(available, max_bytes)
     if length >= stored_bytes_min:
-        if segments.disk.before_read is not None:
+        if found is None and segments.disk.before_read is not None:
             segments.disk.before_read(segment.log_path, length, position)  # `sendfile` would wait for the disk, too
         found = found or _stored_end(segment, position, position + length, end_offset)
         if found is not None and found[0] - position >= stored_bytes_min:

@@ -72,7 +72,7 @@ class DamageFound(CorruptionError):
         self.damage = damage
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)  # not frozen, which is slow to create: each read of old records needs one
 class ExpectedSegment:
     """What a log knows of a segment without reading it. `epochs` are pairs of leader epoch and start offset."""
 

@@ -112,7 +112,7 @@ def _socket_to_pass_by(transport: asyncio.Transport) -> int | None:
 def _send_directly(descriptor: int, pieces: Sequence[Piece]) -> tuple[Sequence[Piece], bool]:
     """Send up to `DIRECT_BYTES_MAX` bytes without blocking. Returns the rest, and False if the socket is full."""
     # uvloop's socket object does not support `send`, so this creates another one for the same descriptor.
-    connected = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)
+    connected = socket.SocketType(socket.AF_INET, socket.SOCK_STREAM, 0, descriptor)
     free_bytes = DIRECT_BYTES_MAX
     try:
         for index, piece in enumerate(pieces):

@@ -37,7 +37,7 @@ def calls_in_broker(client) -> int:
 
 @pytest.mark.parametrize(("version", "uses_session"), [(4, False), (11, False), (12, False), (18, False), (18, True)])
 def test_quiet_partitions_cost_no_calls(node, version, uses_session) -> None:
-    few, many = (Client(node, keys, version=version, uses_session=uses_session) for keys in (KEYS[:10], KEYS))
+    few, many = (Client(node, keys, version=version, uses_session=uses_session) for keys in (KEYS[:12], KEYS))
     few.fetch()
     many.fetch()
     assert calls_in_broker(many) == calls_in_broker(few)
@@ -45,7 +45,7 @@ def test_quiet_partitions_cost_no_calls(node, version, uses_session) -> None:
 
 @pytest.mark.parametrize("version", range(19))
 def test_response_is_the_same_when_a_partition_is_named_twice_or_has_tags(node, version) -> None:
-    client = Client(node, KEYS[:10], version=version)
+    client = Client(node, KEYS[:12], version=version)
     usual, twice, tagged = client.request(), client.request(), client.request()
     twice.topics[0].partitions.append(twice.topics[0].partitions[2])
     tagged.topics[0].partitions[4].unknown_tagged_fields = [(99, bytes(31))]
@@ -57,7 +57,7 @@ def test_response_is_the_same_when_a_partition_is_named_twice_or_has_tags(node, 
 
 @pytest.mark.parametrize("version", [4, 12, 16])
 def test_changed_request_is_refused_only_if_the_decoder_refuses_it(node, version) -> None:
-    rng, client = random.Random(version), Client(node, KEYS[:8], version=version)
+    rng, client = random.Random(version), Client(node, KEYS[:12], version=version)
     for _ in range(200):
         body = bytearray(encode(client.request(), version))
         body[rng.randrange(25, len(body))] = rng.choice([0, 1, 2, 127, 128, 255])
