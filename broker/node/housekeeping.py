@@ -21,7 +21,6 @@ from millstream.broker.health.findings import Finding, Kind, Severity
 from millstream.broker.log import (
     Checkpoint,
     Cleanable,
-    LateTransaction,
     LogCleaner,
     LogManager,
     PartitionLog,
@@ -31,8 +30,9 @@ from millstream.broker.log import (
     remove_paths,
 )
 from millstream.broker.metadata import CONSUMER_OFFSETS, TRANSACTION_STATE
+from millstream.broker.node.late_transactions import LateTransactionWatch
 from millstream.broker.partition import Partition, PartitionTable
-from millstream.broker.platform.clock import Clock, ExpiryClock
+from millstream.broker.platform.clock import ExpiryClock
 from millstream.broker.platform.descriptors import DescriptorWatch
 from millstream.protocol.errors import KafkaError
 from millstream.wal import Filesystem, Journal, StorageError, SyncFailed
@@ -65,8 +65,6 @@ FOLLOWERS_TIMEOUT_MS = 3_000
 LOGS_PER_STEP = 50
 # How many journal entries are replayed at a time. Between two such steps, the event loop serves requests.
 ENTRIES_PER_STEP = 64
-# Partitions checked for hanging transactions before the event loop serves requests again.
-PARTITIONS_PER_STEP = 500
 
 
 class Housekeeping:
@@ -458,51 +456,3 @@ class Housekeeping:
         due = self._logs.take_deleted(self._clock.monotonic_ms(), at_once=state.is_full or state.is_nearly_full)
         if due:
             await in_worker(remove_paths, self._filesystem, due)
-
-
-class LateTransactionWatch:
-    """Warns about hanging transactions. Consumers with isolation.level=read_committed cannot read past them.
-
-    A transaction is logged once, when two checks in a row have found it.
-
-    One check is not enough: it uses the timestamps of records, which are old if the producer copies old records."""
-
-    def __init__(self, *, config: Callable[[], BrokerConfig], clock: Clock, partitions: PartitionTable) -> None:
-        self._config = config
-        self._clock = clock
-        self._partitions = partitions
-        # The hanging transactions that the last check found, by topic, partition and first offset. The value says
-        # whether a warning was logged.
-        self._late: dict[tuple[str, int, int], bool] = {}
-
-    async def check(self) -> None:
-        known, self._late = self._late, {}
-        now_ms, timeout_max_ms = self._clock.now_ms(), self._config().transaction_max_timeout_ms
-        for count, partition in enumerate(list(self._partitions), 1):
-            if partition.leading:
-                await awaited(partition.log.load_producers())
-            late = partition.log.producer_states.late_transaction(now_ms, timeout_max_ms) if partition.leading else None
-            if late is not None:
-                key = (partition.topic, partition.index, late.first_offset)
-                if known.get(key) is False:
-                    _warn(partition.topic, partition.index, late)
-                self._late[key] = key in known
-            if not count % PARTITIONS_PER_STEP:
-                await asyncio.sleep(0)
-
-
-def _warn(topic: str, index: int, late: LateTransaction) -> None:
-    logger.warning(
-        "hanging transaction of producer id %d (epoch %d) in partition %s-%d: it began at offset %d and wrote nothing "
-        "for %d minutes. Consumers with read_committed cannot read past it. To abort it: "
-        "millstream transactions abort %s --partition %d --start-offset %d",
-        late.producer_id,
-        late.producer_epoch,
-        topic,
-        index,
-        late.first_offset,
-        late.silent_ms // 60_000,
-        topic,
-        index,
-        late.first_offset,
-    )
