@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-
 from support.log import batch
 from support.log.batches import NOW_MS
 from support.processes.data_node import data_node
@@ -11,7 +9,6 @@ from support.processes.raw_client import produce_request
 
 from millstream.broker.handlers import produce
 from millstream.broker.log import LogConfig
-from millstream.broker.node.housekeeping import Housekeeping
 from millstream.wal import Journal
 
 
@@ -24,17 +21,7 @@ def test_retention_creates_no_segment_when_the_topic_was_deleted_and_created_aga
         node.metadata.run(node.metadata.controller.delete_topics(names=["orders"]))
         new = node.create("orders")
         old.log.update_config(LogConfig(retention_ms=1))
-        housekeeping = Housekeeping(
-            config=lambda: node.metadata.config,
-            clock=node.services.clock,
-            partitions=node.partitions,
-            logs=node.services.logs,
-            journal=Journal.open(node.disk, "data/other-journal"),
-            journal_caught_up=node.committer.catch_up,
-            filesystem=node.disk,
-            slices=node.services.slices,
-            changing_files=lambda: nullcontext(True),
-        )
+        housekeeping = node.housekeeping(Journal.open(node.disk, "data/other-journal"))
 
         node.metadata.run(housekeeping._retain(old))
 

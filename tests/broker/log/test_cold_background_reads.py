@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from contextlib import closing, nullcontext
+from contextlib import closing
 from random import Random
 
 import pytest
@@ -22,7 +22,6 @@ from millstream.broker.extensions.tiering.uploader import Uploader
 from millstream.broker.handlers import fetch, list_offsets
 from millstream.broker.log import AppendOrigin, LogConfig, awaited
 from millstream.broker.metadata import EMPTY_REMOTE_LOG, RemoteState
-from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.partition import IsolationLevel
 from millstream.broker.share_partitions.dead_letters import DeadLetters
 from millstream.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -63,17 +62,7 @@ def node(tmp_path, monkeypatch):
 @pytest.fixture
 def housekeeping(node):
     with closing(Journal.open(node.disk, "data/other-journal")) as journal:
-        yield Housekeeping(
-            config=lambda: node.metadata.config,
-            clock=node.services.clock,
-            partitions=node.partitions,
-            logs=node.services.logs,
-            journal=journal,
-            journal_caught_up=node.committer.catch_up,
-            filesystem=node.disk,
-            slices=node.services.slices,
-            changing_files=lambda: nullcontext(False),
-        )
+        yield node.housekeeping(journal, is_backup=lambda: True)
 
 
 def test_first_fetch_reads_the_producers(node) -> None:

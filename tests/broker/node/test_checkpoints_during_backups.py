@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import nullcontext
-
 from support.log import batch
 from support.log.batches import NOW_MS
 from support.processes.data_node import data_node
 
-from millstream.broker.node.housekeeping import JOURNAL_BYTES_DURING_BACKUP_MAX, Housekeeping
+from millstream.broker.node.housekeeping import JOURNAL_BYTES_DURING_BACKUP_MAX
 from millstream.wal import Journal
 
 GIB = 1024**3
@@ -19,17 +17,7 @@ def test_backup_postpones_checkpoints_after_any_number_of_large_appends() -> Non
     with data_node() as node:
         log = node.create("orders").log
         journal, is_backup = Journal.open(node.disk, "data/other-journal"), False
-        housekeeping = Housekeeping(
-            config=lambda: node.metadata.config,
-            clock=node.services.clock,
-            partitions=node.partitions,
-            logs=node.services.logs,
-            journal=journal,
-            journal_caught_up=node.committer.catch_up,
-            filesystem=node.disk,
-            slices=node.services.slices,
-            changing_files=lambda: nullcontext(not is_backup),
-        )
+        housekeeping = node.housekeeping(journal, is_backup=lambda: is_backup)
 
         def append(size_bytes: int) -> int:
             """Returns the recovery point afterwards."""

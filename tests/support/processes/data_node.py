@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from types import GeneratorType
 from typing import Any
 
@@ -21,6 +21,7 @@ from millstream.broker.event_loop.loop_iteration import EndOfIteration
 from millstream.broker.fetching import FetchSessions, WaitingFetches
 from millstream.broker.log import LogConfig, LogManager
 from millstream.broker.metadata import EMPTY_IMAGE, MetadataDelta
+from millstream.broker.node.housekeeping import Housekeeping
 from millstream.broker.partition import LargeBatches, LogDirectorySync, Partition, PartitionTable
 from millstream.broker.request import Deferred, RequestContext, Session
 from millstream.protocol.messages import REQUESTS
@@ -100,6 +101,19 @@ class DataNode:
             return result
 
         return self.metadata.run(call())
+
+    def housekeeping(self, journal, *, is_backup=lambda: False) -> Housekeeping:
+        return Housekeeping(
+            config=lambda: self.metadata.config,
+            clock=self.services.clock,
+            partitions=self.partitions,
+            logs=self.services.logs,
+            journal=journal,
+            journal_caught_up=self.committer.catch_up,
+            filesystem=self.disk,
+            slices=self.services.slices,
+            changing_files=lambda: nullcontext(not is_backup()),
+        )
 
     def run_loop(self, iterations: int = 5) -> None:
         """Run some iterations of the event loop, so that scheduled callbacks run."""
