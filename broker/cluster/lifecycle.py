@@ -331,8 +331,7 @@ class BrokerLifecycle:
             if self._joined.is_set() and not answer.is_fenced:
                 await self._pause(self._config().broker_heartbeat_interval_ms / 1000)
             else:
-                # This broker is still fenced, so send the next heartbeat soon. `_on_image_change` ends the pause early
-                # when the image shows the registration.
+                # This broker is still fenced, so send the next heartbeat soon.
                 await self._pause(REGISTRATION_RETRY_S)
 
     async def _pause(self, seconds: float) -> None:
@@ -393,8 +392,8 @@ class BrokerLifecycle:
     async def _heartbeat(self) -> BrokerHeartbeatResponse:
         config, image = self._config(), self._publisher.image
         own = image.brokers.get(self._node_id)
-        # The controller unfences a broker whose offset has reached its epoch. But the registration may lie at a later
-        # offset, and only an image that has it shows which lost replicas must be reported first.
+        # The controller unfences a broker whose offset has reached its epoch. But with a controller before 0.5.0, the
+        # registration may lie at a later offset. Only an image that has it shows which lost replicas to report first.
         is_caught_up = own is not None and own.broker_epoch == self._broker_epoch
         offset = image.metadata_offset if is_caught_up else min(image.metadata_offset, self._broker_epoch - 1)
         request = BrokerHeartbeatRequest(

@@ -97,11 +97,11 @@ def decide_registration(
     fenced: bool = True,
     silent: Collection[int] = (),
     awaits_leaders: bool = False,
+    offset: int = 0,
 ) -> tuple[list[MetadataRecord], int]:
-    """Returns the records and the broker epoch.
+    """Returns the records and the broker epoch. The epoch is the offset of the registration in the metadata log.
 
-    The epoch is the offset of the registration in the metadata log. It is lower after entries of Raft itself.
-
+    `offset`: that offset, which need not follow the image's, because Raft has entries of its own.
     `silent`: brokers that have sent nothing to this controller. They may have failed at the same time as the
     registering broker.
     `awaits_leaders`: the controller does not know yet whether the leaders of this broker's partitions are alive.
@@ -139,7 +139,7 @@ def decide_registration(
             silent=silent,
         )
         records += decide_not_eligible(image, node_id, lambda *key: bool(former_directory) or is_incomplete(*key))
-    epoch = image.metadata_offset + 1
+    epoch = max(offset, image.metadata_offset + 1)
     endpoints = [BrokerEndpoint(name, host, port) for name, (host, port) in registration.endpoints.items()]
     records.insert(
         0,

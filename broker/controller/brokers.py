@@ -142,6 +142,7 @@ class BrokerManager:
             has_valid_session=self._failures.has_valid_session(node_id),
             silent=self._failures.silent(),
             awaits_leaders=self._failures.restarts(node_id),
+            offset=self._proposals.next_offset,
         )
         committed = self._changes.propose(records)
         self._failures.has_registered(node_id)

@@ -66,6 +66,11 @@ class Proposals:
         """The image to decide on. Do not await between reading it and submitting the records."""
         return self._publisher.image if self._draft is None else self._draft
 
+    @property
+    def next_offset(self) -> int:
+        """The offset that the next proposal gets in the metadata log."""
+        return self._quorum.status().last_index + 1
+
     def can_commit_without(self, lost: Set[int]) -> bool:
         """Whether this node leads the metadata log, and a majority of the voters answers without the `lost` nodes."""
         status = self._quorum.status()

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import sys
 from random import Random
 
 import pytest
 from support.exhaustive import mostly_exhaustive
 
+from millstream.broker.metadata import BrokerRegistrationRecord, decode_records
+from millstream.broker.metadata_log.log_storage import open_log
+from millstream.broker.metadata_log.quorum import QuorumSettings
+from millstream.raft import Configuration, EntryKind
 from simulation.clients import ClientContext, IdempotentProducer
 from simulation.cluster import SimulatedCluster
 from simulation.history import History
@@ -58,6 +63,23 @@ def test_broker_with_old_data_does_not_lead_when_another_replica_has_all_records
     world.poll_until(cluster.is_quiet, within_s=60, what="the replicas agree")
     assert len(leader_of(cluster).records(TOPIC, 0)) == written
     world.close()
+
+
+def test_broker_epoch_is_the_offset_of_its_registration_although_an_election_precedes_it() -> None:
+    """With a lower epoch, a copy from before the registration would not count as old."""
+    cluster = cluster_with_topic()
+    broker = cluster.brokers[1]
+    broker.kill()
+    storage = open_log(broker.machine.disk, "data/metadata", QuorumSettings(Configuration()))
+    epochs = [
+        (record.broker_epoch, entry.index)
+        for entry in storage.entries(1, storage.last_index() + 1, sys.maxsize)
+        if entry.kind is EntryKind.NORMAL
+        for record in decode_records(entry.data)
+        if isinstance(record, BrokerRegistrationRecord)
+    ]
+    assert [epoch - index for epoch, index in epochs] == [0, 0, 0]
+    cluster.world.close()
 
 
 def restore_old_copies(cluster: SimulatedCluster) -> SimulatedBroker:

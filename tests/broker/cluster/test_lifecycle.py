@@ -128,7 +128,7 @@ def test_broker_is_not_isolated_when_its_image_shows_it_unfenced_before_the_hear
 
 
 def test_broker_stays_fenced_when_its_image_has_reached_its_epoch_but_not_its_registration():
-    """An entry of Raft itself shifts the registration. Unfenced, the broker would lead without its lost files."""
+    """An older controller gives too low an epoch. Unfenced, the broker would lead without its lost files."""
     before = cluster_of(2, partitions=[((1, 2), (1,), 1)])
     publisher, decisions = MetadataPublisher(before), asyncio.Queue()
     records, epoch = decide_registration(before, Registration(NODE_ID, INCARNATION, {}), has_valid_session=False)
