@@ -236,7 +236,13 @@ class TimeIndex(IndexFile):
 
     def floor(self, timestamp: int) -> tuple[int, int]:
         """Returns (timestamp, offset) of the last entry with at most this timestamp, or (-1, base offset)."""
-        slot = self.floor_slot(0, timestamp)
+        return self._entry_at(self.floor_slot(0, timestamp))
+
+    def last_before(self, offset: int) -> tuple[int, int]:
+        """Like `floor`, for the last entry of a batch that ends before `offset`."""
+        return self._entry_at(self.floor_slot(1, offset - self.base_offset - 1))
+
+    def _entry_at(self, slot: int) -> tuple[int, int]:
         if slot < 0:
             return NO_TIMESTAMP, self.base_offset
         found, relative = self.read_entry(slot)

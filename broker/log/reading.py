@@ -270,31 +270,34 @@ def _first_at_or_after(log: CheckedLog, segment: Segment, timestamp: int, start_
 
 
 def offset_of_max_timestamp(segments: LogSegments, *, start_offset: int, max_offset: int) -> TimestampOffset | None:
-    best: Segment | None = None
-    for segment in segments[segments.index_of(start_offset) :]:
-        # Prefer the first segment if several have the same largest timestamp: the client gets the first such record.
-        if segment.size_bytes and (best is None or segment.max_timestamp > best.max_timestamp):
-            best = segment
-    if best is None:
-        return None
-    found = _newest_in(best, start_offset, max_offset, best.max_timestamp)
-    if found is not None and found.timestamp == best.max_timestamp:
-        return found
-    # The newest record is outside of the visible range. Search all visible records.
-    for segment in segments[segments.index_of(start_offset) :]:
-        if segment.base_offset < max_offset and segment.size_bytes:
-            candidate = _newest_in(segment, start_offset, max_offset, None)
-            if candidate is not None and (found is None or candidate.timestamp > found.timestamp):
-                found = candidate
-    return found
+    visible = [each for each in segments[segments.index_of(start_offset) :] if each.base_offset < max_offset]
+    best: TimestampOffset | None = None
+    # Of several records with the largest timestamp, the client gets the first one.
+    for segment in sorted(visible, key=lambda each: -each.max_timestamp):
+        if best is not None and (segment.max_timestamp, -segment.base_offset) < (best.timestamp, -best.offset):
+            break
+        found = _newest_in(segment, start_offset, max_offset) if segment.size_bytes else None
+        if found is not None and (best is None or (found.timestamp, -found.offset) > (best.timestamp, -best.offset)):
+            best = found
+    return best
 
 
-def _newest_in(segment: Segment, start_offset: int, end_offset: int, known: int | None) -> TimestampOffset | None:
-    """Returns the first record with the largest timestamp in [start_offset, end_offset).
+def _newest_in(segment: Segment, start_offset: int, end_offset: int) -> TimestampOffset | None:
+    """Returns the first record with the largest timestamp in [start_offset, end_offset)."""
+    # All batches before the one with `offset` are older than `timestamp`.
+    timestamp, offset = segment.max_timestamp, segment.offset_of_max_timestamp
+    if offset >= end_offset:
+        timestamp, offset = segment.time_index.last_before(end_offset)
+    if offset > max(start_offset, segment.base_offset):
+        found = _scan_for_newest(segment, offset, start_offset, end_offset)
+        if found is not None and found.timestamp >= timestamp:  # otherwise, that record was deleted
+            return found
+    return _scan_for_newest(segment, start_offset, start_offset, end_offset)
 
-    `known` is the segment's largest timestamp, if known; the search ends when it is found."""
-    first = segment.offset_of_max_timestamp if known is not None else start_offset
-    start = segment.find_batch(max(first, start_offset))
+
+def _scan_for_newest(segment: Segment, first: int, start_offset: int, end_offset: int) -> TimestampOffset | None:
+    """Like `_newest_in`, for the batches from the one with the offset `first` on."""
+    start = segment.find_batch(first)
     best: TimestampOffset | None = None
     if start is None:
         return None
@@ -306,7 +309,7 @@ def _newest_in(segment: Segment, start_offset: int, end_offset: int, known: int 
         for offset, timestamp, _, _, _, _ in _outlines(segment, position, header):
             if start_offset <= offset < end_offset and (best is None or timestamp > best.timestamp):
                 best = TimestampOffset(offset, timestamp, header.partition_leader_epoch)
-        if best is not None and best.timestamp == known:
+        if best is not None and best.timestamp == segment.max_timestamp:
             break
     return best
 

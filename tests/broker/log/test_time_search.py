@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from random import Random
+
 import pytest
 from support.log import batch
 from support.log.batches import NOW_MS
@@ -65,6 +67,28 @@ def test_offset_of_max_timestamp_returns_the_first_record_with_it() -> None:
     below = on_disk.log.offset_of_max_timestamp(max_offset=12)
     assert below is not None
     assert (below.offset, below.timestamp) == (1, NOW_MS + 2)
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_offset_of_max_timestamp_equals_a_search_of_all_visible_records(seed) -> None:
+    rng, on_disk = Random(seed), LogOnDisk(CONFIG)
+    times = [NOW_MS + rng.randrange(20) + offset * (seed % 3 - 1) for offset in range(90)]
+    for first in range(0, len(times), 3):
+        on_disk.append(build_batch([Record(index, times[first + index], None, b"x") for index in range(3)]))
+    if seed % 2:
+        on_disk.restart()
+    for start in sorted(rng.sample(range(len(times)), 6)):
+        on_disk.log.advance_log_start(start)
+        for end in range(start + 1, len(times) + 1):
+            found = on_disk.log.offset_of_max_timestamp(max_offset=end)
+            assert found.offset == max(range(start, end), key=times.__getitem__), (start, end)
+
+
+def test_offset_of_max_timestamp_needs_few_reads_when_the_newest_record_is_not_committed() -> None:
+    log, reads = with_times(*range(400), config=LogConfig(segment_bytes=20_000, index_interval_bytes=150)).log, []
+    log.disk.before_read = lambda *read: reads.append(read)
+    assert log.offset_of_max_timestamp(max_offset=399).offset == 398
+    assert len(reads) < 10
 
 
 def test_offset_of_max_timestamp_is_none_when_the_log_is_empty() -> None:
