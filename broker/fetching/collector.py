@@ -159,7 +159,7 @@ class Collector:
         """As in Kafka, a fetch waits for its records from the disk, whatever its `max_wait_ms`."""
         assert self._cold is not None, "its attempt has failed"
         while True:
-            yield self._cold.load()
+            yield self._cold.load(len(self.session.news))
             with suppress(NotCached):
                 return self._read_one(target)
 

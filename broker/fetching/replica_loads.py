@@ -41,7 +41,7 @@ class ReplicaLoads(Generic[T]):
         if self._queued and self._running_count < LOADS_AT_ONCE:
             target = next(iter(self._queued))
             self._running_count += 1
-            self._queued.pop(target).load().add_done_callback(partial(self._loaded, target))
+            self._queued.pop(target).load(len(self._pending)).add_done_callback(partial(self._loaded, target))
 
     def _loaded(self, target: T, _: asyncio.Future[None]) -> None:
         self._running_count -= 1

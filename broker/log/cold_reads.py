@@ -35,6 +35,8 @@ CHUNK_BYTES = 1024 * 1024
 # A load of this size avoids the copy, and includes further bytes, so that the next reads need no thread.
 LONG_BYTES_MIN = 512 * 1024
 AHEAD_BYTES = 2 * 1024 * 1024
+# The limit of these bytes for all logs of a reader. A small cache would drop more before the reader returns for them.
+READER_AHEAD_BYTES_MAX = 64 * 1024 * 1024
 
 _REGIONS = CachedRegions()
 
@@ -60,12 +62,14 @@ class ColdRead:
         finally:
             disk.before_read = None
 
-    def load(self) -> asyncio.Future[None]:
-        """Bring the bytes into the cache that the last attempt has missed. The future never fails."""
+    def load(self, log_count: int = 1) -> asyncio.Future[None]:
+        """Bring the bytes into the cache that the last attempt has missed. The future never fails.
+
+        `log_count` is the number of logs that the reader reads in turn."""
         assert self._missing is not None, "an attempt has raised NotCached"
         filesystem, path, start, end = self._missing
         if end - start >= LONG_BYTES_MIN:
-            end += AHEAD_BYTES
+            end += min(AHEAD_BYTES, READER_AHEAD_BYTES_MAX // max(log_count, 1))
         loads = self._loads_of.get(path, 0)
         block_bytes = min(BLOCK_BYTES_MIN << loads, BLOCK_BYTES_MAX)
         start, end = start - start % BLOCK_BYTES_MIN, end + -end % block_bytes

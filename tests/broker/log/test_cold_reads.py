@@ -47,6 +47,14 @@ def test_consumer_gets_old_records_although_it_does_not_want_to_wait(node, max_b
     assert node.disk.misses
 
 
+def test_long_read_is_loaded_where_sendfile_needs_a_socket(node, monkeypatch) -> None:
+    monkeypatch.setattr("sys.platform", "darwin")
+    client = Client(node, [OLD], version=16)
+    client.partition_max_bytes = 1_000_000
+    assert len(client.fetch(max_wait_ms=0)[OLD].records) == 19
+    assert node.disk.misses
+
+
 def test_consumer_at_the_end_gets_the_newest_records_from_memory(node) -> None:
     node.commit(NEW)
     client = Client(node, [NEW], version=16)
