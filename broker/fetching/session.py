@@ -32,6 +32,9 @@ from millstream.protocol.messages.fetch import (
 # (topic, partition index). The topic is its name below v13, and its id from v13 on.
 PartitionKey = tuple[str | bytes, int]
 
+# The memory of a partition in a session, without the name of its topic.
+TARGET_BYTES = 1024
+
 _rank = attrgetter("rank")
 
 
@@ -113,6 +116,7 @@ class FetchSession:
         self.last_used_ms = 0
         self.targets: dict[PartitionKey, FetchTarget] = {}
         self.news: News[FetchTarget] = News()
+        self.size_bytes = 0
         self.is_closed = False
         # The quiet partitions whose offsets the client does not know yet.
         self._unsent: Found = {}
@@ -142,6 +146,7 @@ class FetchSession:
             if self.is_closed:
                 return target
             self.targets[topic, request.partition] = target
+            self.size_bytes += target_bytes(topic)
         target.request = request
         self.news[target] = None
         return target
@@ -149,6 +154,7 @@ class FetchSession:
     def _forget(self, key: PartitionKey) -> None:
         target = self.targets.pop(key, None)
         if target is not None:
+            self.size_bytes -= target_bytes(target.topic)
             target.unwatch()
             self.news.pop(target, None)
             self._unsent.pop(target, None)
@@ -204,6 +210,11 @@ class FetchSession:
             add_partition(response, target.topic, data)
             yield
         return response
+
+
+def target_bytes(topic: str | bytes) -> int:
+    """The most memory that a partition of this topic takes in a session. A character has up to four bytes."""
+    return TARGET_BYTES + 4 * len(topic)
 
 
 def is_urgent(data: PartitionData) -> bool:

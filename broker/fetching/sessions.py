@@ -19,18 +19,18 @@ from itertools import count
 
 from millstream.broker.event_loop.slices import Steps
 from millstream.broker.fetching.connection_session import ConnectionSession
-from millstream.broker.fetching.session import FetchSession
+from millstream.broker.fetching.session import FetchSession, target_bytes
 from millstream.broker.request import Session
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.fetch_bytes import SESSIONS_MIN_VERSION, TOPIC_ID_MIN_VERSION, SplitFetch
 from millstream.protocol.messages.fetch import EPOCH_MAX, FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, FetchRequest
 
 EVICTABLE_AFTER_MS = 120_000
-# The most partitions in all sessions together, which bounds their memory. The size of the cluster is no bound, because
-# clients can also name partitions that do not exist.
-PARTITIONS_MAX = 1_000_000
-# Sessions with up to this many partitions are exempt from PARTITIONS_MAX.
-PARTITIONS_FREE = 1000
+# The memory of all incremental sessions together. The size of the cluster is no bound, because clients can also name
+# partitions that do not exist.
+INCREMENTAL_BYTES_MAX = 1024 * 1024 * 1024
+# Sessions up to this size are exempt from that limit. Their number is limited by the slots.
+EXEMPT_BYTES_MAX = 1024 * 1024
 # The memory of the sessions of all connections together.
 CONNECTION_BYTES_MAX = 256 * 1024 * 1024
 # A session takes at most this much memory for each byte of its request.
@@ -98,16 +98,16 @@ class FetchSessions:
                 self._remove(known)
             session = None
             if request.session_epoch == INITIAL_EPOCH and version >= SESSIONS_MIN_VERSION:
-                partition_count = sum([len(topic.partitions) for topic in request.topics])
-                session = self._create(uses_topic_ids, principal, now_ms, partition_count)
+                size_bytes = sum([len(t.partitions) * target_bytes(t.topic or t.topic_id) for t in request.topics])
+                session = self._create(uses_topic_ids, principal, now_ms, size_bytes)
             session = session or FetchSession(NO_SESSION, uses_topic_ids, principal)
             yield from session.update(request)
             return session
         session = self._resume(known, request, uses_topic_ids)
         session.last_used_ms = now_ms
-        former_count = len(session.targets)
+        former_bytes = session.size_bytes
         yield from session.update(request)
-        if len(session.targets) > max(former_count, PARTITIONS_FREE) and self._partitions_left() < 0:
+        if session.size_bytes > max(former_bytes, EXEMPT_BYTES_MAX) and self._free_bytes() < 0:
             # Drop the session. The client then sends a full fetch, which is served without a session.
             self._remove(session)
             raise KafkaError(ErrorCode.FETCH_SESSION_ID_NOT_FOUND, "the fetch sessions have too many partitions")
@@ -140,10 +140,10 @@ class FetchSessions:
         self._sessions.move_to_end(session.session_id)
         return session
 
-    def _create(self, uses_topic_ids: bool, principal: str, now_ms: int, partition_count: int) -> FetchSession | None:
+    def _create(self, uses_topic_ids: bool, principal: str, now_ms: int, size_bytes: int) -> FetchSession | None:
         if not self._make_slot(now_ms):
             return None
-        if partition_count > PARTITIONS_FREE and partition_count > self._partitions_left():
+        if size_bytes > EXEMPT_BYTES_MAX and size_bytes > self._free_bytes():
             return None
         session_id = self._choose_id()
         while session_id in self._sessions or session_id == NO_SESSION:
@@ -153,8 +153,8 @@ class FetchSessions:
         self._sessions[session_id] = session
         return session
 
-    def _partitions_left(self) -> int:
-        return PARTITIONS_MAX - sum([len(session.targets) for session in self._sessions.values()])
+    def _free_bytes(self) -> int:
+        return INCREMENTAL_BYTES_MAX - sum([session.size_bytes for session in self._sessions.values()])
 
     def _make_slot(self, now_ms: int) -> bool:
         """Whether a slot is free, if necessary after evicting an unused session."""

@@ -10,6 +10,7 @@ import pytest
 from support.fetching import Client, scene
 
 from millstream.broker.fetching import sessions
+from millstream.broker.fetching.session import TARGET_BYTES
 from millstream.broker.request import CloseConnection
 from millstream.protocol import ProtocolError, decode, encode
 from millstream.protocol.messages.fetch import FetchRequest
@@ -41,6 +42,26 @@ def test_quiet_partitions_cost_no_calls(node, version, uses_session) -> None:
     few.fetch()
     many.fetch()
     assert calls_in_broker(many) == calls_in_broker(few)
+
+
+def test_quiet_topics_cost_no_calls_with_read_committed() -> None:
+    keys = [(f"topic-{number}", 0) for number in range(40)]
+    with scene(*dict(keys), partitions=1) as node:
+        few, many = (Client(node, some, version=16, is_committed=True) for some in (keys[:12], keys))
+        few.fetch()
+        many.fetch()
+        assert calls_in_broker(many) == calls_in_broker(few)
+
+
+def test_incremental_session_takes_less_memory_than_it_counts(node) -> None:
+    client = Client(node, KEYS, version=16, uses_session=True)
+    Client(node, KEYS, version=16, uses_session=True).fetch()
+    tracemalloc.start()
+    try:
+        client.fetch()
+        assert tracemalloc.get_traced_memory()[0] < len(KEYS) * TARGET_BYTES
+    finally:
+        tracemalloc.stop()
 
 
 @pytest.mark.parametrize("version", range(19))

@@ -9,7 +9,8 @@ import pytest
 from millstream.broker.event_loop.slices import finish
 from millstream.broker.fetching import FetchSession, FetchTarget
 from millstream.broker.fetching import sessions as fetch_sessions
-from millstream.broker.fetching.sessions import EVICTABLE_AFTER_MS, PARTITIONS_FREE, FetchSessions
+from millstream.broker.fetching.session import target_bytes
+from millstream.broker.fetching.sessions import EVICTABLE_AFTER_MS, FetchSessions
 from millstream.protocol.errors import ErrorCode, KafkaError
 from millstream.protocol.messages.fetch import (
     FINAL_EPOCH,
@@ -78,17 +79,17 @@ def test_other_users_can_neither_read_nor_end_a_session() -> None:
 
 def test_session_cannot_grow_without_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each request can add partitions, also ones that do not exist."""
-    monkeypatch.setattr(fetch_sessions, "PARTITIONS_MAX", PARTITIONS_FREE + 10)
+    monkeypatch.setattr(fetch_sessions, "INCREMENTAL_BYTES_MAX", 1100 * target_bytes(request(0).topics[0].topic))
     cache = sessions()
     opened(cache, request(0), VERSION, 0)
-    opened(cache, request(*range(PARTITIONS_FREE + 10), session_id=100, epoch=1), VERSION, 0)
+    opened(cache, request(*range(1100), session_id=100, epoch=1), VERSION, 0)
     opened(cache, request(0, 1, session_id=100, epoch=2), VERSION, 0)
     with pytest.raises(KafkaError) as refused:
         opened(cache, request(-1, session_id=100, epoch=3), VERSION, 0)
     assert refused.value.code is ErrorCode.FETCH_SESSION_ID_NOT_FOUND
     assert not len(cache)
-    session, targets = opened(cache, request(*range(PARTITIONS_FREE + 11)), VERSION, 0)
-    assert session is None and len(targets) == PARTITIONS_FREE + 11
+    session, targets = opened(cache, request(*range(1101)), VERSION, 0)
+    assert session is None and len(targets) == 1101
 
 
 def test_partition_gets_its_new_offset_when_it_is_sent_again() -> None:
