@@ -238,6 +238,11 @@ class TimeIndex(IndexFile):
         """Returns (timestamp, offset) of the last entry with at most this timestamp, or (-1, base offset)."""
         return self._entry_at(self.floor_slot(0, timestamp))
 
+    def has_zeroed_entry(self) -> bool:
+        """Whether a field of an entry is 0 where that is unusual, as after a power failure before its sync."""
+        entries = enumerate(TIME_ENTRY.iter_unpack(bytes(self.load())))
+        return any(not timestamp or (slot and not relative) for slot, (timestamp, relative) in entries)
+
     def last_before(self, offset: int) -> tuple[int, int]:
         """Like `floor`, for the last entry of a batch that ends before `offset`."""
         return self._entry_at(self.floor_slot(1, offset - self.base_offset - 1))

@@ -13,6 +13,7 @@ Invariant: `size_bytes` counts verified and written bytes. The file is never sho
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from millstream.broker.log.disk import Buffer, Disk, NotCached
@@ -299,7 +300,11 @@ class Segment:
         self.time_index.truncate_to(offset)
         self.transaction_index.truncate_to(offset)
         self._max_timestamp, self.offset_of_max_timestamp = self.time_index.last()
-        if self._max_timestamp == NO_TIMESTAMP and position:
+        if self.time_index.has_zeroed_entry():
+            # Retention would take the segment for one from 1970. A read reports a damaged segment.
+            with suppress(CorruptionError):
+                self.rebuild_indexes()
+        elif self._max_timestamp == NO_TIMESTAMP and position:
             self._scan_max_timestamp()
         self._bytes_since_entry = 0
 

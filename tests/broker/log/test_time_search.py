@@ -5,6 +5,7 @@ from __future__ import annotations
 from random import Random
 
 import pytest
+from simulation import SimulatedFilesystem
 from support.log import batch
 from support.log.batches import NOW_MS
 from support.log.logs import LogOnDisk
@@ -89,6 +90,19 @@ def test_offset_of_max_timestamp_needs_few_reads_when_the_newest_record_is_not_c
     log.disk.before_read = lambda *read: reads.append(read)
     assert log.offset_of_max_timestamp(max_offset=399).offset == 398
     assert len(reads) < 10
+
+
+def test_segment_keeps_its_age_when_a_power_failure_leaves_zeros_in_its_time_index() -> None:
+    for seed in range(60):
+        on_disk = LogOnDisk(LogConfig(), disk=SimulatedFilesystem(seed=seed))
+        for time in range(5):
+            on_disk.append(batch(bytes(3000), timestamp=NOW_MS + time))
+        on_disk.logs.checkpoint(0)
+        on_disk.append(batch(bytes(3000), timestamp=NOW_MS + 5))
+        on_disk.log.roll()
+        on_disk.entries.clear()
+        on_disk.kill(power_loss=True)
+        assert on_disk.log.segments[0].max_timestamp >= NOW_MS + 4, seed
 
 
 def test_offset_of_max_timestamp_is_none_when_the_log_is_empty() -> None:
