@@ -393,7 +393,7 @@ class BrokerLifecycle:
         config, image = self._config(), self._publisher.image
         own = image.brokers.get(self._node_id)
         # The controller unfences a broker whose offset has reached its epoch. But with a controller before 0.5.0, the
-        # registration may lie at a later offset. Only an image that has it shows which lost replicas to report first.
+        # registration may lie at a later offset. The broker must apply it before it can report its lost replicas.
         is_caught_up = own is not None and own.broker_epoch == self._broker_epoch
         offset = image.metadata_offset if is_caught_up else min(image.metadata_offset, self._broker_epoch - 1)
         request = BrokerHeartbeatRequest(

@@ -29,7 +29,7 @@ EVICTABLE_AFTER_MS = 120_000
 # The memory of all incremental sessions together. The size of the cluster is no bound, because clients can also name
 # partitions that do not exist.
 INCREMENTAL_BYTES_MAX = 1024 * 1024 * 1024
-# Sessions up to this size are exempt from that limit. Their number is limited by the slots.
+# Sessions up to this size are exempt from INCREMENTAL_BYTES_MAX. The limit on the number of sessions still applies.
 EXEMPT_BYTES_MAX = 1024 * 1024
 # The memory of the sessions of all connections together.
 CONNECTION_BYTES_MAX = 256 * 1024 * 1024

@@ -66,7 +66,7 @@ def test_broker_with_old_data_does_not_lead_when_another_replica_has_all_records
 
 
 def test_broker_epoch_is_the_offset_of_its_registration_although_an_election_precedes_it() -> None:
-    """With a lower epoch, a copy from before the registration would not count as old."""
+    """With a lower epoch, the controller would not notice a data directory restored from before the registration."""
     cluster = cluster_with_topic()
     broker = cluster.brokers[1]
     broker.kill()
