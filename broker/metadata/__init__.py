@@ -8,6 +8,7 @@ that have applied the same records have equal images.
 from millstream.broker.metadata.delta import MetadataDelta
 from millstream.broker.metadata.features import (
     ACLS_MIN_LEVEL,
+    CHECKED_STORAGE_MIN_LEVEL,
     DEAD_LETTERS_MIN_LEVEL,
     ELIGIBLE_REPLICAS_MIN_LEVEL,
     GROUP_VERSION,
@@ -128,6 +129,7 @@ from millstream.broker.metadata.topics_delta import PartitionChange
 __all__ = [
     "ACLS_MIN_LEVEL",
     "APART_SUFFIX",
+    "CHECKED_STORAGE_MIN_LEVEL",
     "CONSUMER_OFFSETS",
     "DEAD_LETTERS_MIN_LEVEL",
     "ELIGIBLE_REPLICAS_MIN_LEVEL",

@@ -11,6 +11,7 @@
 | | 31, Kafka's 4.4-IV0 | records of format 8 (machines of brokers, mirrors), snapshots of format 2 |
 | | 32 | mirrors copy schemas from another registry; the formats of 31 |
 | | 33 | mirrored topics can have a prefix, and access control lists can name networks; the formats of 31 |
+| | 34 | salted checksums in the journal and the metadata log, checksums in checkpoint files; the formats of 31 |
 | kraft.version | 1 | voters can be added and removed while the cluster runs; always 1 |
 | transaction.version | 0 | first generation of transactions (KIP-98) |
 | | 1 | `__transaction_state` has records of version 1 |
@@ -59,6 +60,7 @@ LEVELS: Mapping[int, Formats] = {
     31: Formats(record_format=8, snapshot_format=2),
     32: Formats(record_format=8, snapshot_format=2),
     33: Formats(record_format=8, snapshot_format=2),
+    34: Formats(record_format=8, snapshot_format=2),
 }
 FIRST_LEVEL, NEWEST_LEVEL = min(LEVELS), max(LEVELS)
 ACLS_MIN_LEVEL = 28
@@ -76,6 +78,8 @@ TOPIC_PREFIXES_MIN_LEVEL = 33
 NETWORK_ACLS_MIN_LEVEL = 33
 # From this level on, large appends are not written to the journal.
 SEGMENT_ONLY_MIN_LEVEL = 31
+# From this level on, the checksums of journals are salted, and checkpoint files have checksums.
+CHECKED_STORAGE_MIN_LEVEL = 34
 
 # The lowest and highest level by feature that this version of the program supports.
 SUPPORTED: Mapping[str, FeatureRange] = {
